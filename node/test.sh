@@ -27,7 +27,7 @@ fi
 ./build.sh
 modules=$PWD/node_modules
 npm pack --silent --ignore-scripts --pack-destination "$work" >/dev/null
-cp build/{cluster,client.test}.js ../docs/guides/javascript.md "$work"
+cp build/{cluster,client.test,opentelemetry.test}.js ../docs/guides/javascript.md "$work"
 cd "$work"
 echo '{"type":"module"}' >package.json
 npm install --silent --offline ./quorate-*.tgz
@@ -36,14 +36,25 @@ npm install --silent --offline ./quorate-*.tgz
 echo "import { Client } from 'quorate'; export const ping: Promise<void> = new Client().ping();" >typed.cts
 "$modules/.bin/tsc" --noEmit --strict --skipLibCheck --module node16 --typeRoots "$modules/@types" --types node typed.cts
 
+# run_tests NODE FILE
+run_tests() {
+  set -m
+  timeout --foreground 600 "$1" --test-reporter=spec "$2" &
+  tests=$!
+  set +m
+  wait "$tests"
+}
+
 for node in "${@:-node}"; do
   "$node" --version
   "$node" --input-type=commonjs -e 'require("quorate").Client.name'
   "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate").Client.name'
-  set -m
-  timeout --foreground 600 "$node" --test-reporter=spec client.test.js &
-  tests=$!
-  set +m
-  wait "$tests"
+  run_tests "$node" client.test.js
+
+  # Only these tests have the optional dependency.
+  ln -s "$modules/@opentelemetry" node_modules/@opentelemetry
+  "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate/opentelemetry").enableOpenTelemetry()'
+  run_tests "$node" opentelemetry.test.js
+  rm node_modules/@opentelemetry
 done
 tests=

@@ -8,6 +8,7 @@ import { type Handler, Reject, Retry, type RunningJob } from './job.js';
 import { messageId } from './message.js';
 import { check, LIKELY_DELAY_MAX_MS, UINT32, UNLIKELY_DELAY } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
+import { type AttemptSpan, telemetry } from './telemetry.js';
 import type { WebSocket } from './websocket.js';
 
 export interface Work {
@@ -349,9 +350,15 @@ export class Member {
   async #handle(delivery: Delivery, signal: AbortSignal): Promise<void> {
     const { receipt, attempt } = delivery;
     let answer: object = { ack: [receipt] };
+    let span: AttemptSpan | undefined;
     try {
-      const mistake = await callHandler(this.work.handler, this.#jobOf(delivery, signal));
+      const { group, handler } = this.work;
+      const job = this.#jobOf(delivery, signal);
+      span = telemetry.recorder?.attempt(group, job);
+
+      const mistake = await (span ? span.run(() => callHandler(handler, job)) : callHandler(handler, job));
       if (mistake) {
+        span?.fail('cancelled', mistake.message);
         this.mistake = mistake;
         this.#requeue(receipt);
         return;
@@ -360,6 +367,7 @@ export class Member {
       const place = placeOf(delivery);
       // Each library has its own error for a cancellation, and programs wrap them in others.
       if (signal.aborted || (this.#isStopping && !(error instanceof Reject))) {
+        span?.fail('cancelled');
         if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${withCauses(textOf(error), error)}`, error);
         this.#requeue(receipt);
         return;
@@ -368,8 +376,12 @@ export class Member {
       const why = shortened(withCauses(isAnswer ? error.message : textOf(error), error)) || undefined;
       const delay_ms = error instanceof Retry ? error.delayMs : undefined;
       if (delay_ms && delay_ms > LIKELY_DELAY_MAX_MS) this.gateways.warnOnce(UNLIKELY_DELAY);
-      answer = { [error instanceof Reject ? 'reject' : 'nack']: [{ receipt, why, delay_ms }] };
+      const kind = error instanceof Reject ? 'reject' : 'nack';
+      span?.fail(kind, why, error);
+      answer = { [kind]: [{ receipt, why, delay_ms }] };
       if (!isAnswer) this.#warn(`attempt ${attempt} of ${place} has failed: ${why ?? ''}`, error);
+    } finally {
+      span?.end();
     }
     this.#unconfirmed.add(receipt);
     this.#request(receipt, { type: 'settle', ...answer });

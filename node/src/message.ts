@@ -35,12 +35,13 @@ interface WireMessage {
   value_base64?: string;
   key?: string;
   key_base64?: string;
-  headers?: Record<string, WireHeader[]>;
+  headers?: WireHeaders;
   partition?: number;
   ttl_ms?: number;
   expect_end?: number;
 }
 type WireHeader = string | { base64: string } | null;
+export type WireHeaders = Record<string, WireHeader[]>;
 
 /** The namespace of RFC 9562 for object identifiers. */
 const ID_NAMESPACE = Buffer.from('6ba7b8129dad11d180b400c04fd430c8', 'hex');
@@ -67,7 +68,10 @@ const EMPTY_NAME_ID = messageId('');
 /** Gets the mistakes with which a message is accepted, and then probably lost. */
 export type Warn = (mistake: string) => void;
 
-export function encode(message: Message, expectEnd?: number, warn?: Warn): Encoded {
+/** Starts the span of a message, and adds its context to the headers. */
+export type Trace = (id: string, headers: WireHeaders) => void;
+
+export function encode(message: Message, expectEnd?: number, warn?: Warn, trace?: Trace): Encoded {
   check('a message', message, OBJECT);
   for (const name of Object.keys(message)) {
     if (MESSAGE_FIELDS.has(name)) continue;
@@ -96,6 +100,7 @@ export function encode(message: Message, expectEnd?: number, warn?: Warn): Encod
   if (delayMs !== undefined && delayMs !== null) addDelay(wire, wholeMs('delayMs', delayMs), warn);
   if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), UINT32);
   if (expectEnd !== undefined) wire.expect_end = expectEnd;
+  trace?.(wire.id, (wire.headers ??= {}));
   return { id: wire.id, json: JSON.stringify(wire) };
 }
 
@@ -152,11 +157,11 @@ function isShorterAsBase64(text: string): boolean {
   return text.length > SHORT_TEXT_MAX && Buffer.byteLength(JSON.stringify(text)) > (Buffer.byteLength(text) * 4) / 3;
 }
 
-function toWireHeaders(headers: object): Record<string, WireHeader[]> {
+function toWireHeaders(headers: object): WireHeaders {
   const isIterable = typeof headers === 'object' && Symbol.iterator in headers;
   if (!isIterable) check('`headers`', headers, OBJECT);
   // Without a prototype, any name is an ordinary one.
-  const wire = Object.create(null) as Record<string, WireHeader[]>;
+  const wire = Object.create(null) as WireHeaders;
   for (const pair of isIterable ? (headers as Iterable<unknown>) : Object.entries(headers)) {
     if (!Array.isArray(pair) || pair.length !== 2) throw new TypeError('`headers` must be an object, or pairs of a name and a value');
     const [name, values] = pair as [string, unknown];

@@ -3,9 +3,10 @@ import { QuorateError } from './errors.js';
 import type { Gateways } from './gateways.js';
 import { IdWarnings } from './id-warnings.js';
 import { LoopTimer } from './loop-timer.js';
-import { encode, type Message, type Warn } from './message.js';
+import { encode, type Message, type Trace, type Warn } from './message.js';
 import type { OpenCalls } from './open-calls.js';
 import { type OrNull, pathOf } from './options.js';
+import { telemetry } from './telemetry.js';
 import { type Entry, type Receipt, type Sender, TopicQueue } from './topic-queue.js';
 import { Turns } from './turns.js';
 
@@ -53,9 +54,9 @@ export class Publisher {
   }
 
   publish(topic: string, given: Message | Message[], options: OrNull<PublishOptions> | undefined): Promise<unknown> {
-    return this.calls.track((resolve, reject) => {
+    return this.#track(topic, (resolve, reject, trace) => {
       const { ack, signal }: PublishOptions = options === undefined ? {} : this.gateways.options<PublishOptions>('publish', options);
-      const call = new PublishCall(given, resolve, reject, this.#warn);
+      const call = new PublishCall(given, resolve, reject, this.#warn, trace);
       if (Array.isArray(given) && given.some(({ id }) => id)) this.#warnings.checkDistinct(topic, call.entries);
       this.#start(call, topic, ack, signal);
     });
@@ -63,10 +64,10 @@ export class Publisher {
 
   async publishAtomic(topic: string, messages: Message[], options: OrNull<AtomicOptions> | undefined): Promise<Receipt[]> {
     let isPlacedById = false as boolean;
-    const receipts = (await this.calls.track((resolve, reject) => {
+    const receipts = (await this.#track(topic, (resolve, reject, trace) => {
       const { ack, signal, expectEnd } = this.gateways.options<AtomicOptions>('publishAtomic', options);
       if (!Array.isArray(messages) || messages.length === 0) throw new TypeError('an atomic batch must be an array of at least one message');
-      const call = new PublishCall(messages, resolve, reject, this.#warn, expectEnd);
+      const call = new PublishCall(messages, resolve, reject, this.#warn, trace, expectEnd);
       // With random ids for the others, a repetition would not be a duplicate.
       if (new Set(messages.map(({ id }) => typeof id === 'string')).size > 1) {
         throw new TypeError('either all messages of an atomic batch have an `id`, or none');
@@ -79,6 +80,13 @@ export class Publisher {
 
     if (isPlacedById) await this.#warnings.checkPartitions(topic, receipts);
     return receipts;
+  }
+
+  #track(topic: string, start: (resolve: (result: unknown) => void, reject: (error: unknown) => void, trace?: Trace) => void): Promise<unknown> {
+    const spans = telemetry.recorder?.sends(topic);
+    if (!spans) return this.calls.track(start);
+
+    return spans.endWith(this.calls.track((resolve, reject) => start(resolve, reject, spans.start)));
   }
 
   #start(call: PublishCall, topic: string, ack: string | undefined, signal: AbortSignal | undefined): void {
@@ -112,10 +120,11 @@ class PublishCall implements Sender {
     readonly resolve: (receipts: unknown) => void,
     private readonly reject: (error: unknown) => void,
     warn: Warn,
+    trace: Trace | undefined,
     expectEnd?: number,
   ) {
     const entryOf = (message: Message, at: number): Entry => {
-      const { id, json } = encode(message, at === 0 ? expectEnd : undefined, warn);
+      const { id, json } = encode(message, at === 0 ? expectEnd : undefined, warn, trace);
       return { id, json, sender: this, receipt: undefined, undecided: 0 };
     };
     this.#isArray = Array.isArray(given);
