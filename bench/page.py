@@ -127,33 +127,60 @@ HEADLINES = {
     "backlog-1k": "Read 1 KiB",
     "queue": "Work queue",
     "one-in-flight": "Ack with one message in flight, median",
+    "latency": "Ack at 3,000 messages/s, median",
     "latency-p99": "Ack at 3,000 messages/s, p99",
     "failover": "Pause after `kill -9` of the leader",
 }
 
 
+def version_of(other: Other) -> str:
+    return other["version"].split()[-1]
+
+
+def current_rivals(result: Result) -> dict[str, Other]:
+    """The comparisons of a result, without those against outdated versions."""
+    return {
+        name: other
+        for name, other in result["others"].items()
+        if other["value"] and tuple(map(int, version_of(other).split("."))) >= RIVALS[name].current
+    }
+
+
+def winner(row: Row, others: dict[str, Other]) -> str | None:
+    """The rival, or "quorate", whose whole range is better than the ranges of all others."""
+    # The lowest and the highest time for the same work, if that of Quorate is 1.
+    times = {name: advantage(row, other)[1:] for name, other in others.items()}
+    times["quorate"] = [1, 1]
+
+    best, *rest = sorted(times, key=lambda name: times[name][1])
+    is_clear = rest and all(times[best][1] < times[name][0] for name in rest)
+    return best if is_clear else None
+
+
 def headline(row: Row, result: Result, rivals: list[str]) -> str:
-    """A line of the README's table. If there is a comparison, the best value is bold."""
-    own = result["value"][0]
-    others = {name: other["value"] for name, other in result["others"].items() if other["value"]}
-    best = (max if row.metric.more_is_better else min)([own, *others.values()])
+    """A line of the README's table."""
+    others = current_rivals(result)
+    shown = {name: show(other["value"], row.metric, own=False) for name, other in others.items()}
+    shown["quorate"] = show(result["value"][0], row.metric)
+    if best := winner(row, others):
+        shown[best] = f"**{shown[best]}**"
 
-    def cell(value: float | None, is_own: bool) -> str:
-        if value is None:
-            return ""
-        bold = "**" if others and value == best else ""
-        return f"{bold}{show(value, row.metric, own=is_own)}{bold}"
-
-    cells = [cell(own, True), *(cell(others.get(name), False) for name in rivals)]
+    cells = [shown.get(name, "") for name in ["quorate", *rivals]]
     return f"| {HEADLINES[row.name]} ({row.metric.unit}) | {' | '.join(cells)} |"
 
 
 def headlines(results: Results) -> str:
     """The table of the README."""
     rows = [(row, result) for row, result in measured(BROKERS, results) if row.name in HEADLINES]
-    rivals = [name for name in RIVALS if any(name in result["others"] for _, result in rows)]
+    versions: dict[str, set[str]] = {name: set() for name in RIVALS}
+    for _, result in rows:
+        for name, other in current_rivals(result).items():
+            versions[name].add(version_of(other))
+
+    rivals = [name for name in RIVALS if versions[name]]
+    titles = [f"{rival(name)} ({', '.join(sorted(versions[name]))})" for name in rivals]
     text = [
-        f"| {' | '.join(['workload', 'Quorate with fsync', *map(rival, rivals)])} |",
+        f"| {' | '.join(['workload', 'Quorate with fsync', *titles])} |",
         "|---|---:|" + "---:|" * len(rivals),
         *(headline(row, result, rivals) for row, result in rows),
     ]

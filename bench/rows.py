@@ -28,12 +28,14 @@ class Rival:
 
     title: str
     flushes: bool
+    current: tuple[int, int]
+    """The oldest version, major and minor, against which the README shows a result."""
 
 
 RIVALS = {
-    "rabbitmq": Rival("RabbitMQ quorum queue", True),
-    "rabbitmq:stream": Rival("RabbitMQ stream", False),
-    "nats": Rival("NATS", False),
+    "rabbitmq": Rival("RabbitMQ quorum queue", True, (4, 2)),
+    "rabbitmq:stream": Rival("RabbitMQ stream", False, (4, 2)),
+    "nats": Rival("NATS", False, (2, 15)),
 }
 
 
