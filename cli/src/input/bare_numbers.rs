@@ -39,11 +39,16 @@ pub(crate) fn warnings(
         let value = inner.try_get_raw(id).ok()??.next_back()?.to_str()?;
         warning(&format!("--{} ", id.replace('_', "-")), value, unit)
     });
-    let settings = settings.iter().filter_map(|(key, value)| {
-        let (_, unit) = SETTINGS.into_iter().find(|(known, _)| known == key)?;
-        warning(&format!("{key}="), value, unit)
-    });
+    let settings = settings
+        .iter()
+        .filter_map(|(key, value)| setting_warning(key, value, &format!("{key}=")));
     options.chain(settings).collect()
+}
+
+/// The warning and its help for the value of a key of `--set`. `prefix` is shown before the value.
+pub(crate) fn setting_warning(key: &str, value: &str, prefix: &str) -> Option<(String, String)> {
+    let (_, unit) = SETTINGS.into_iter().find(|(known, _)| *known == key)?;
+    warning(prefix, value, unit)
 }
 
 fn warning(option: &str, value: &str, unit: BareUnit) -> Option<(String, String)> {

@@ -4,11 +4,11 @@ use std::io::Read;
 use std::process::Stdio;
 
 use quorate_protocol::{GroupSettings, QUOTAS_MAX, TopicSetting};
-use quorate_tests::eventually_blocking;
+use quorate_tests::{could_not_run, eventually_blocking};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::process::{CommandOutput, Home, JsonProcess, kill};
+use crate::process::{CommandOutput, Home, JsonProcess, binary, kill};
 
 /// Its topics are beyond their quota, as after a quota was lowered.
 const EVERYTHING: &str = include_str!("apply/everything.toml");
@@ -171,6 +171,75 @@ fn deleting_records_or_moving_keys_needs_yes() {
         apply(&home, file, "--check", 1);
         apply(&home, file, "--yes", 0);
         apply(&home, file, "--check", 0);
+    }
+}
+
+#[quorate_tests::test]
+fn weaker_settings_warn_and_a_script_goes_on() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    apply(&home, EVERYTHING, "--yes", 0);
+    let stronger = EVERYTHING.replace("30d", "60d").replace("Zürich", "Bern");
+    let said = apply(&home, &stronger, "", 0).stderr;
+    assert!(!said.contains("warning"), "{said}");
+
+    let file = "topic = [{ name = 'a.orders', retention_time_ms = '1d', ack = 'none' },\n\
+                { name = 'new', retention_time_ms = 7 }]\n\
+                group = [{ name = 'a.billing', retry_attempts_max = 1 }]\n\
+                quota = [{ name = 'topic:a.*', min_replicas = 2 }]\n\
+                rule = []";
+    for options in ["--dry-run --json", ""] {
+        let said = apply(&home, file, options, 0).stderr;
+        for warning in [
+            "topic a.orders: retention_time_ms goes from",
+            "topic a.orders: ack goes from",
+            "topic new: retention_time_ms = 7 means 7 milliseconds",
+            "group a.billing: retry_attempts_max goes from 3 to 1",
+            "quota topic:a.*: min_replicas goes from 3 to 2",
+        ] {
+            assert!(said.contains(warning), "{warning}: {said}");
+        }
+        assert_eq!(said.matches("the file removes rule").count(), 3, "{said}");
+    }
+    apply(&home, file, "--check", 0);
+}
+
+#[quorate_tests::test]
+fn terminal_is_asked_before_a_weaker_setting() {
+    /// Runs a command at a terminal, into which its first argument is typed.
+    const AT_TERMINAL: &str = "import os, subprocess, sys
+keyboard, terminal = os.openpty()
+os.write(keyboard, sys.argv[1].encode())
+sys.exit(subprocess.call(sys.argv[2:], stdin=terminal, stderr=terminal))";
+
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    run(&home, "topic create t.0", 0);
+    for (ack, options, answer, code) in [
+        ("leader", None, "n\n", 1),
+        ("leader", None, "y\n", 0),
+        ("none", Some("--yes"), "n\n", 0),
+        ("quorum", None, "n\n", 0),
+    ] {
+        let file = format!("{}ack = '{ack}'", topics(1));
+        std::fs::write(home.path("file.toml"), &file).unwrap();
+        let mut python = home.program("python3");
+        // Nothing reads the terminal, so a status line could fill it.
+        python.args([
+            "-c",
+            AT_TERMINAL,
+            answer,
+            binary(),
+            "apply",
+            "file.toml",
+            "-q",
+        ]);
+        let Ok(ran) = python.args(options).output() else {
+            return could_not_run("apply at a terminal", "there is no python3");
+        };
+
+        assert_eq!(ran.status.code(), Some(code), "{ack} {answer}");
+        apply(&home, &file, "--check", code);
     }
 }
 

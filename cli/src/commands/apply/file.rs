@@ -13,6 +13,7 @@ use crate::commands::acl::{FileRule, WantedRule, rules_as_toml, wanted_rules};
 use crate::commands::apply::definition::{Definition, DefinitionKind, readable};
 use crate::commands::apply::{group_topics, quotas};
 use crate::failure::Failure;
+use crate::input::bare_numbers;
 use crate::input::toml_file::TomlFile;
 
 type SpannedTable = Spanned<BTreeMap<String, Spanned<Value>>>;
@@ -32,6 +33,8 @@ pub(super) struct DefinitionsFile {
     pub(super) definitions: Vec<Definition>,
     /// `None` leaves the access rules as they are.
     pub(super) rules: Option<Vec<WantedRule>>,
+    /// A warning and its help for each number whose unit may not be the intended one.
+    pub(super) warnings: Vec<(String, String)>,
 }
 
 /// What is wrong in a file, by the offset of its first byte.
@@ -61,12 +64,13 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
     let line_ends: Vec<_> = text.match_indices('\n').map(|(offset, _)| offset).collect();
     let line = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
     let mut problems = FileProblems::new();
+    let mut warnings = Vec::new();
     let mut definitions = Vec::new();
     let mut starts = BTreeMap::new();
     for (kind, list) in lists {
         for table in list.into_iter().flatten() {
             let start = table.span().start;
-            let Some(definition) = parse_table(kind, table, &mut problems) else {
+            let Some(definition) = parse_table(kind, table, &mut problems, &mut warnings) else {
                 continue;
             };
             if let Some(other) = starts.insert((kind, definition.name.clone()), start) {
@@ -80,7 +84,11 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
     }
     let rules = tables.rule.map(|rules| parse_rules(rules, &mut problems));
     if problems.is_empty() {
-        return Ok(DefinitionsFile { definitions, rules });
+        return Ok(DefinitionsFile {
+            definitions,
+            rules,
+            warnings,
+        });
     }
     problems.sort();
     let lines = problems
@@ -94,6 +102,7 @@ fn parse_table(
     mut kind: DefinitionKind,
     table: SpannedTable,
     problems: &mut FileProblems,
+    warnings: &mut Vec<(String, String)>,
 ) -> Option<Definition> {
     let start = table.span().start;
     let mut table = table.into_inner();
@@ -114,12 +123,20 @@ fn parse_table(
     };
     for (setting, value) in table {
         let offset = value.span().start;
-        let canonical = match value.into_inner() {
-            list if kind == DefinitionKind::Group && setting == group_topics::SETTING => {
-                group_topics::parse(&list)
-            }
-            Value::String(text) => kind.canonical(&setting, text.trim()),
-            other => kind.canonical(&setting, &other.to_string()),
+        let value = value.into_inner();
+        let text = match &value {
+            Value::String(text) => text.trim().to_owned(),
+            other => other.to_string(),
+        };
+
+        let key = format!("{}.{setting}", kind.table());
+        let prefix = format!("{definition}: {setting} = ");
+        warnings.extend(bare_numbers::setting_warning(&key, &text, &prefix));
+
+        let canonical = if kind == DefinitionKind::Group && setting == group_topics::SETTING {
+            group_topics::parse(&value)
+        } else {
+            kind.canonical(&setting, &text)
         };
         match canonical {
             Ok(value) => drop(definition.settings.insert(setting, value)),

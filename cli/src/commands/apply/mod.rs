@@ -10,6 +10,7 @@ pub(super) mod present;
 pub(super) mod quotas;
 mod report;
 mod totals;
+mod weakening;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -40,7 +41,7 @@ pub(crate) struct Arguments {
     /// Like --dry-run, with exit status 1 if there is a difference
     #[arg(long)]
     check: bool,
-    /// Do not ask before changes that delete records or move keys
+    /// Do not ask before changes that delete records, move keys or weaken a setting
     #[arg(short, long)]
     yes: bool,
     /// Restore the previous access rules after this time, unless `quorate acl keep` confirms the
@@ -63,6 +64,10 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     }
     let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
+    for (message, help) in &file.warnings {
+        output.remark(message, help);
+    }
+
     runtime::run(async {
         let planning = settings
             .with_client(async |client| Box::pin(ApplyPlan::of(&file, client, output)).await);
@@ -103,6 +108,12 @@ async fn apply(
         output.note(format_args!("nothing to change, {unchanged} unchanged"));
         return Ok(Exit::Done);
     }
+
+    let weaker = weakening::warnings(plan);
+    for (message, help) in &weaker {
+        output.remark(message, help);
+    }
+
     if arguments.dry_run || arguments.check {
         output.note(format_args!(
             "{changes} to make, {unchanged} unchanged; nothing was changed"
@@ -113,7 +124,7 @@ async fn apply(
         return Ok(Exit::Done);
     }
     if !arguments.yes {
-        ask_for_consent(plan, output)?;
+        ask_for_consent(plan, !weaker.is_empty(), output)?;
     }
     let mode = ChangeMode {
         dry_run: false,
@@ -144,21 +155,26 @@ async fn apply(
     Ok(Exit::Done)
 }
 
-/// Without a terminal the answer is no, because a pipeline runs unattended.
-fn ask_for_consent(plan: &ApplyPlan, output: &Output) -> Result<(), Failure> {
+/// Without a terminal, side effects are refused, because a pipeline runs unattended. Weaker
+/// settings pass there, because they destroy nothing yet.
+fn ask_for_consent(plan: &ApplyPlan, weakens: bool, output: &Output) -> Result<(), Failure> {
     let risky = plan.changes.iter().filter(|change| change.needs_consent());
     let lines: Vec<_> = risky
         .map(|change| format!("  {}: {}", change.wanted, change.effects.join("; ")))
         .collect();
-    if lines.is_empty() {
-        return Ok(());
-    }
-    let effects = lines.join("\n");
-    if Output::can_ask() && output.confirm(&format!("{effects}\nApply the file?"))? {
-        return Ok(());
-    }
-    let message =
-        format!("nothing was changed, because these effects are not confirmed:\n{effects}");
+
+    let message = if lines.is_empty() {
+        if !weakens || output.confirm("Apply the file?")? {
+            return Ok(());
+        }
+        "nothing was changed, because the weaker settings are not confirmed".to_owned()
+    } else {
+        let effects = lines.join("\n");
+        if Output::can_ask() && output.confirm(&format!("{effects}\nApply the file?"))? {
+            return Ok(());
+        }
+        format!("nothing was changed, because these effects are not confirmed:\n{effects}")
+    };
     Err(
         Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Failed, message)
             .with_help("--yes confirms them"),
