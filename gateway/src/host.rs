@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate::{BrokerId, QuotaLimit};
 use quorate_net::RevocationLists;
-use quorate_net::memory::MemoryAccount;
+use quorate_net::memory::{MemoryAccount, Party};
 use quorate_protocol::{Access, PeerClients, Permission};
 use serde::Serialize;
 
@@ -32,6 +32,21 @@ pub struct Caller {
     token: Option<Arc<str>>,
     origin: Option<Arc<[String; 2]>>,
     chain: Option<Arc<MappedChain>>,
+    connection: CallerConnection,
+}
+
+/// The connection of a request. A caller equals itself on another connection.
+#[derive(Clone, Copy, Debug, Eq)]
+struct CallerConnection(Option<Party>);
+
+impl PartialEq for CallerConnection {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Hash for CallerConnection {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// The certificates of a caller.
@@ -72,7 +87,18 @@ impl Caller {
             token: None,
             origin: None,
             chain: None,
+            connection: CallerConnection(None),
         }
+    }
+
+    pub(crate) const fn paced_by(mut self, party: Option<Party>) -> Self {
+        self.connection = CallerConnection(party);
+        self
+    }
+
+    /// Its connection in the account of memory.
+    pub(crate) const fn party(&self) -> Option<Party> {
+        self.connection.0
     }
 
     /// The same caller, whose credentials were issued at this time since the Unix epoch.
@@ -402,6 +428,12 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// A task of the gateway has panicked. `is_lasting`: no other task replaces it.
+    #[doc(hidden)]
+    fn note_panic(&self, task: &'static str, is_lasting: bool) {
+        tracing::error!(task, is_lasting, "a task panicked; see standard error");
+    }
+
     /// Which JSON Web Tokens the gateway accepts. A host without single sign-on need not implement
     /// this, nor the next method.
     #[doc(hidden)]
@@ -563,6 +595,13 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Whether the TLS handshake of HTTPS asks for a client certificate. That of a tunnel always
+    /// does.
+    #[doc(hidden)]
+    fn asks_for_certificates(&self) -> bool {
+        true
+    }
+
     /// What the relay of tunnels needs; `None`: the gateway accepts no tunnels.
     #[doc(hidden)]
     fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {
@@ -597,4 +636,8 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Counts a request that was refused or has failed, for [`metrics`](Self::metrics).
     #[doc(hidden)]
     fn count_error(&self, _status: u16, _is_token_refused: bool) {}
+
+    /// Counts such a request of the route `ingest`, whose sender may not report it to anyone.
+    #[doc(hidden)]
+    fn count_ingest_error(&self, _status: u16) {}
 }

@@ -27,6 +27,7 @@ mod response;
 mod rest;
 mod router;
 mod routes;
+mod tasks;
 mod tunnel_host;
 
 use std::convert::Infallible;
@@ -42,7 +43,6 @@ use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::access::{
     AllowedOrigins, JwtVerifier, LoginCookies, LoginLinks, Logouts, RateLimiter, Tokens,
@@ -56,7 +56,8 @@ use crate::clients::totals_cache::TotalsCache;
 use crate::clock::GatewayClock;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::listener::{Acceptor, ConnectionHandler, GatewayTls, TunnelRelay};
-use crate::memory::{CallerMemory, OWN_ACCOUNT_BYTES};
+use crate::memory::{CallerMemory, OWN_ACCOUNT_BYTES, keep_reviewing};
+use crate::tasks::GatewayTasks;
 
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -114,7 +115,7 @@ pub enum StartError {
 /// # Errors
 /// They cannot be used.
 pub fn check_certificate(pem: GatewayCertificate<'_>) -> Result<(), TlsConfigError> {
-    GatewayTls::load(pem, RevocationLists::default()).map(drop)
+    GatewayTls::load(pem, RevocationLists::default(), true).map(drop)
 }
 
 /// A running gateway. It runs until [`Gateway::close`] is called or its runtime ends; dropping this
@@ -124,7 +125,7 @@ pub fn check_certificate(pem: GatewayCertificate<'_>) -> Result<(), TlsConfigErr
 pub struct Gateway {
     address: SocketAddr,
     tls: GatewayTls,
-    tracker: TaskTracker,
+    tasks: GatewayTasks,
     stop: CancellationToken,
     token_file_refused: watch::Receiver<bool>,
     jwt: Option<Arc<JwtVerifier>>,
@@ -146,7 +147,7 @@ impl Gateway {
             key: &config.key,
             client_ca: &config.client_ca,
         };
-        let tls = GatewayTls::load(pem, host.revocation_lists())?;
+        let tls = GatewayTls::load(pem, host.revocation_lists(), host.asks_for_certificates())?;
         let tokens = Tokens::open(config.tokens_file, host.as_ref())?;
         let jwt = host.jwt_settings().map(JwtVerifier::open).transpose()?;
         let jwt = jwt.map(Arc::new);
@@ -154,18 +155,26 @@ impl Gateway {
         let refused = |source| StartError::Listen { address, source };
         let socket = TcpListener::bind(address).await.map_err(refused)?;
         let address = socket.local_addr().map_err(refused)?;
-        let tracker = TaskTracker::new();
+        let informed = Arc::clone(&host);
+        let tasks =
+            GatewayTasks::new(move |task, is_lasting| informed.note_panic(task, is_lasting));
         let stop = CancellationToken::new();
         let connections_max = config.limits.connections_max;
         let clock = GatewayClock::start();
-        let memory = host
-            .memory()
-            .unwrap_or_else(|| MemoryAccount::new(OWN_ACCOUNT_BYTES));
+        let memory = host.memory().unwrap_or_else(|| {
+            let own = MemoryAccount::new(OWN_ACCOUNT_BYTES);
+            tasks.start_background(
+                "review of memory",
+                stop.clone()
+                    .run_until_cancelled_owned(keep_reviewing(own.clone())),
+            );
+            own
+        });
         CallerMemory::count_pages(&client, memory.clone());
         let feeds = TopicFeeds::new(
             client.clone(),
             clock,
-            &tracker,
+            &tasks,
             &stop,
             &config.limits,
             &memory,
@@ -187,26 +196,29 @@ impl Gateway {
             login_links: LoginLinks::new(config.login_dir),
             login_cookies: LoginCookies::new(&config.key),
             clock,
-            tracker: tracker.clone(),
+            tasks: tasks.clone(),
             stop: stop.clone(),
             memory: memory.clone(),
             backlog: PublishBacklog::new(clock),
             totals: TotalsCache::default(),
         });
-        let token_file_refused = spawn_background_tasks(&app);
+        let token_file_refused = start_background_tasks(&app);
         let handler = ConnectionHandler {
             router: router::router(app, AllowedOrigins::new(config.cors_origins, tls.clone())),
             tls: tls.clone(),
             relay: host.tunnels().map(|host| TunnelRelay::new(host, clock)),
             host,
-            tracker: tracker.clone(),
+            tasks: tasks.clone(),
             stop: stop.clone(),
         };
-        tracker.spawn(Acceptor::new(socket, handler, connections_max, memory).run());
+        tasks.start_background(
+            "HTTP listener",
+            Acceptor::new(socket, handler, connections_max, memory).run(),
+        );
         Ok(Self {
             address,
             tls,
-            tracker,
+            tasks,
             stop,
             token_file_refused,
             jwt,
@@ -253,12 +265,12 @@ impl Gateway {
     /// `deadline`.
     pub async fn close(self, deadline: Duration) {
         self.stop.cancel();
-        self.tracker.close();
-        if tokio::time::timeout(deadline, self.tracker.wait())
+        self.tasks.tracker.close();
+        if tokio::time::timeout(deadline, self.tasks.tracker.wait())
             .await
             .is_err()
         {
-            let connections = self.tracker.len();
+            let connections = self.tasks.tracker.len();
             tracing::warn!(
                 connections,
                 "HTTP connections still open at the shutdown deadline; closing them"
@@ -269,13 +281,15 @@ impl Gateway {
 
 /// Starts to remove idle queue members and to reload the token file. The result is `true` while
 /// that file cannot be used.
-fn spawn_background_tasks(app: &App) -> watch::Receiver<bool> {
+fn start_background_tasks(app: &App) -> watch::Receiver<bool> {
     let state = app.clone();
-    app.tracker()
-        .spawn(async move { state.queue_members().sweep(state.stop().clone()).await });
+    app.tasks()
+        .start_background("sweep of HTTP workers", async move {
+            state.queue_members().sweep(state.stop().clone()).await
+        });
     let (report, token_file_refused) = watch::channel(false);
     let state = app.clone();
-    app.tracker().spawn(async move {
+    app.tasks().start_background("token file", async move {
         let reloading = state.tokens().keep_loaded(state.host(), report);
         state.stop().run_until_cancelled(reloading).await;
     });

@@ -111,7 +111,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 77] = [
+pub(crate) static KEYS: [Key; 78] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -338,7 +338,7 @@ pub(crate) static KEYS: [Key; 77] = [
         ("limits", "handshakes_per_second_max"),
         number(Unit::One, 1, 1_000_000),
         KeyDefault::Value("20"),
-        "Maximum number of client handshakes per second from one IPv4 address or one IPv6 /64 network. A burst may have 2.5 times as many.",
+        "Maximum number of client handshakes per second from one IPv4 address or one IPv6 /64 network. A burst may have 2.5 times as many, or `connections_per_address_max` if that is more.",
     ),
     key(
         ("limits", "session_age_h_max"),
@@ -474,6 +474,12 @@ pub(crate) static KEYS: [Key; 77] = [
         Form::Origins,
         KeyDefault::Derived("none", "https://app.example.org"),
         "Other origins whose web pages may call the gateway, separated by commas.",
+    ),
+    key(
+        ("gateway", "client_certificates"),
+        Form::Word(&["true", "false"]),
+        KeyDefault::Value("true"),
+        "Whether the gateway asks HTTPS callers for a certificate. Set false for web pages: Chromium cancels a WebSocket that is asked. Callers then need a token or a login.",
     ),
     key(
         ("gateway", "connections_max"),

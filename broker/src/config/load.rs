@@ -146,6 +146,13 @@ impl Config {
         self.settings.narrow("limits.handshakes_per_second_max")
     }
 
+    /// The value of `gateway.client_certificates`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn gateway_client_certificates(&self) -> bool {
+        self.settings.text("gateway.client_certificates") == "true"
+    }
+
     /// The values of `gateway.tunnels_per_principal_max` and
     /// `gateway.tunnel_handshakes_per_second_max`, if `gateway.tunnel` is set.
     #[doc(hidden)]

@@ -64,5 +64,6 @@ mod torture;
 mod traces;
 mod tunnel;
 mod upgrade;
+mod web_pages;
 mod work;
 mod zones;

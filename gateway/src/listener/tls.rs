@@ -11,7 +11,8 @@ use parking_lot::RwLock;
 use quorate_net::{ChainVerifier, HandshakeVerifier, RevocationLists};
 use quorate_pem::PemError;
 use rustls::crypto::aws_lc_rs;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::version::TLS13;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::CertificateDer;
@@ -67,6 +68,7 @@ struct AcceptTls {
     acceptor: TlsAcceptor,
     names: CertificateNames,
     lists: RevocationLists,
+    asks_for_certificates: bool,
 }
 
 impl fmt::Debug for GatewayTls {
@@ -79,14 +81,20 @@ impl GatewayTls {
     pub(crate) fn load(
         pem: GatewayCertificate<'_>,
         lists: RevocationLists,
+        asks_for_certificates: bool,
     ) -> Result<Self, TlsConfigError> {
-        Ok(Self(Arc::new(RwLock::new(accept_tls(pem, lists)?))))
+        Ok(Self(Arc::new(RwLock::new(accept_tls(
+            pem,
+            lists,
+            asks_for_certificates,
+        )?))))
     }
 
     /// Uses another certificate for new connections. After an error the current one stays in use.
     pub(crate) fn replace(&self, pem: GatewayCertificate<'_>) -> Result<(), TlsConfigError> {
         let lists = self.0.read().lists.clone();
-        let other = accept_tls(pem, lists)?;
+        let asks_for_certificates = self.0.read().asks_for_certificates;
+        let other = accept_tls(pem, lists, asks_for_certificates)?;
         *self.0.write() = other;
         Ok(())
     }
@@ -104,6 +112,7 @@ impl GatewayTls {
 fn accept_tls(
     pem: GatewayCertificate<'_>,
     lists: RevocationLists,
+    asks_for_certificates: bool,
 ) -> Result<AcceptTls, TlsConfigError> {
     let chain = certificates("gateway.cert_file", pem.certificate)?;
     let leaf = quorate_pem::certificate(pem.certificate);
@@ -123,7 +132,11 @@ fn accept_tls(
     let algorithms = provider.signature_verification_algorithms;
     let issuers = roots.subjects();
     let chains = ChainVerifier::new(roots.roots, algorithms).with_lists(&lists);
-    let verifier = Arc::new(HandshakeVerifier::optional(chains, issuers));
+    let verifier: Arc<dyn ClientCertVerifier> = if asks_for_certificates {
+        Arc::new(HandshakeVerifier::optional(chains, issuers))
+    } else {
+        Arc::new(NoClientAuth)
+    };
     let mismatch = |error: rustls::Error| TlsConfigError::KeyMismatch {
         reason: error.to_string(),
     };
@@ -142,6 +155,7 @@ fn accept_tls(
         acceptor,
         names,
         lists,
+        asks_for_certificates,
     })
 }
 

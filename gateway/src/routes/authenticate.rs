@@ -43,7 +43,7 @@ pub(crate) async fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Pro
     app.check_credentials(&caller).map_err(refused)?;
     app.host().count_request(&caller);
     app.rate_limiter().count(&caller, app.clock().monotonic())?;
-    Ok(caller)
+    Ok(caller.paced_by(remote.map(|remote| remote.memory.party)))
 }
 
 /// The caller of an open connection with another token. Its subscriptions, groups and quotas belong
@@ -113,6 +113,9 @@ fn by_jwt(token: &str, app: &App) -> Result<Caller, String> {
 fn by_certificate(remote: Option<&ConnectionInfo>, app: &App) -> Result<Caller, Problem> {
     match remote.and_then(|remote| remote.certificate.as_deref()) {
         Some(sent) => sent.caller(app.host()).map_err(Problem::unauthorized),
+        None if !app.host().asks_for_certificates() => Err(Problem::unauthorized(
+            "gateway.client_certificates is false, so send a token: `Authorization: Bearer TOKEN`",
+        )),
         None => Err(Problem::unauthorized(
             "send a client certificate or a token: `Authorization: Bearer TOKEN`",
         )),

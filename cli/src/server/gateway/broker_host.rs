@@ -28,6 +28,7 @@ pub(crate) struct BrokerHost {
     cluster: TrustDomain,
     monitor: Monitor,
     jwt: Option<JwtSettings>,
+    asks_for_certificates: bool,
     lists: RevocationLists,
     memory: MemoryAccount,
     tunnels: Option<Arc<dyn TunnelHost>>,
@@ -39,11 +40,13 @@ impl BrokerHost {
         cluster: TrustDomain,
         monitor: Monitor,
         jwt: Option<JwtSettings>,
+        asks_for_certificates: bool,
         lists: RevocationLists,
         memory: MemoryAccount,
     ) -> Self {
         Self {
             jwt,
+            asks_for_certificates,
             cluster,
             monitor,
             lists,
@@ -165,6 +168,12 @@ fn caller(principal: &Principal, until: Option<Duration>) -> Result<Caller, Stri
 }
 
 impl Host for BrokerHost {
+    fn note_panic(&self, task: &'static str, is_lasting: bool) {
+        self.monitor
+            .catalogue()
+            .note_gateway_panic(task, is_lasting);
+    }
+
     fn memory(&self) -> Option<MemoryAccount> {
         Some(self.memory.clone())
     }
@@ -374,6 +383,10 @@ impl Host for BrokerHost {
         self.monitor.admit_socket()
     }
 
+    fn asks_for_certificates(&self) -> bool {
+        self.asks_for_certificates
+    }
+
     fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {
         self.tunnels.clone()
     }
@@ -417,6 +430,11 @@ impl Host for BrokerHost {
         if is_token_refused {
             metrics.auth_failures.of("reason", "token").increment();
         }
+    }
+
+    fn count_ingest_error(&self, status: u16) {
+        let errors = &self.monitor.catalogue().ingest_errors;
+        errors.of("status", &status.to_string()).increment();
     }
 
     fn clients(&self) -> ClientsFuture<'_> {

@@ -9,14 +9,15 @@ mod settings;
 mod tunnels;
 
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use quorate::{Client, ClientBuilder};
-use quorate_broker::Broker;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
+use quorate_broker::{Broker, Monitor};
 use quorate_gateway::{Gateway, JwtSettings};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, oneshot};
@@ -68,6 +69,7 @@ impl BrokerGateway {
             cluster,
             broker.monitor(),
             jwt,
+            config.gateway_client_certificates(),
             broker.revocation_lists(),
             broker.memory(),
         );
@@ -108,7 +110,8 @@ impl BrokerGateway {
                 tracing::warn!(%error, "cannot close the gateway's client in time");
             }
         };
-        spawn(work, ends).map_err(|error| Failure::system("cannot start the gateway", &error))?;
+        spawn(work, ends, broker.monitor())
+            .map_err(|error| Failure::system("cannot start the gateway", &error))?;
         let unexplained = |_| Failure::local("the gateway stopped during its start");
         let address = starting.await.map_err(unexplained)??;
         broker.set_gateway_port(address.port());
@@ -144,13 +147,16 @@ impl BrokerGateway {
 fn spawn(
     work: impl Future<Output = ()> + Send + 'static,
     ends: oneshot::Sender<()>,
+    monitor: Monitor,
 ) -> io::Result<()> {
     // The runtime is built once its thread exists, because dropping it here would panic.
     let (sender, built) = oneshot::channel::<Runtime>();
     let thread = thread::Builder::new().name("gateway".to_owned());
     thread.spawn(move || {
         if let Ok(runtime) = built.blocking_recv() {
-            runtime.block_on(work);
+            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(work))).is_err() {
+                monitor.catalogue().note_gateway_panic("gateway", true);
+            }
             runtime.shutdown_background();
         }
         drop(ends);
