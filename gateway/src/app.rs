@@ -8,13 +8,12 @@ use quorate::{AckLevel, Admin, Client, Error, ErrorCode, Message, Receipt, Topic
 use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_protocol::{Access, Permission};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::access::{JwtVerifier, LoginCookies, LoginLinks, Logouts, RateLimiter, Tokens};
 use crate::clients::caller_clients::CallerClients;
 use crate::clients::producer_cache::{Batching, ProducerCache};
 use crate::clients::publication::Publication;
-use crate::clients::publish_backlog::PublishBacklog;
+use crate::clients::publish_backlog::{PublishBacklog, PublishTurn};
 use crate::clients::queue_members::QueueMembers;
 use crate::clients::totals_cache::{Totals, TotalsCache};
 use crate::clock::GatewayClock;
@@ -23,6 +22,7 @@ use crate::feeds::topic_feeds::TopicFeeds;
 use crate::host::{AccessChange, Caller, Host, JwtClaims};
 use crate::memory::CallerMemory;
 use crate::problem::Problem;
+use crate::tasks::GatewayTasks;
 
 /// The least and the most time between two checks of whether a stream's credentials have expired.
 /// Timers do not follow the wall clock when it is set.
@@ -52,7 +52,7 @@ pub(crate) struct AppState {
     pub(crate) logouts: Logouts,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) clock: GatewayClock,
-    pub(crate) tracker: TaskTracker,
+    pub(crate) tasks: GatewayTasks,
     pub(crate) stop: CancellationToken,
     pub(crate) producers: ProducerCache,
     pub(crate) queue_members: QueueMembers,
@@ -133,8 +133,8 @@ impl App {
     }
 
     /// Spawns tasks that outlive a request. They must end when [`Self::stop`] is cancelled.
-    pub(crate) fn tracker(&self) -> &TaskTracker {
-        &self.shared.tracker
+    pub(crate) fn tasks(&self) -> &GatewayTasks {
+        &self.shared.tasks
     }
 
     /// Cancelled when the gateway shuts down. Streams then send a final message and end.
@@ -162,7 +162,7 @@ impl App {
     }
 
     pub(crate) fn memory_for(&self, caller: &Caller) -> CallerMemory {
-        CallerMemory::new(self.account(), caller.principal())
+        CallerMemory::new(self.account(), caller.principal()).paced_by(caller.party())
     }
 
     pub(crate) fn backlog(&self) -> &PublishBacklog {
@@ -180,15 +180,7 @@ impl App {
         batching: Batching,
         permit: Arc<MemoryPermit>,
     ) -> Result<Vec<Result<Receipt, Error>>, Problem> {
-        let entering = self
-            .backlog()
-            .enter_soon(caller.principal(), &topic, permit.bytes());
-        let Some(turn) = entering.await else {
-            self.account().count_refusal(Purpose::HttpBodies);
-            return Err(Problem::overloaded(format!(
-                "the brokers have not stored your earlier messages to {topic} yet: try again"
-            )));
-        };
+        let turn = self.enter_backlog(&caller, &topic, permit.bytes()).await?;
         let is_accepted = Arc::<AtomicBool>::default();
         let (app, accepted) = (self.clone(), Arc::clone(&is_accepted));
         let work = async move {
@@ -197,7 +189,23 @@ impl App {
                 .publish(&caller, &topic, ack, &messages, batching, &accepted)
                 .await
         };
-        Ok(Publication::new(self.tracker().clone(), is_accepted, work).await?)
+        Ok(Publication::new(self.tasks().clone(), is_accepted, work).await?)
+    }
+
+    /// Waits briefly for the caller's earlier messages to this topic.
+    pub(crate) async fn enter_backlog(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        bytes: u64,
+    ) -> Result<PublishTurn, Problem> {
+        let entering = self.backlog().enter_soon(caller.principal(), topic, bytes);
+        entering.await.ok_or_else(|| {
+            self.account().count_refusal(Purpose::HttpBodies);
+            Problem::overloaded(format!(
+                "the brokers have not stored your earlier messages to {topic} yet: try again"
+            ))
+        })
     }
 
     /// Sums over all topics, at most a second old.

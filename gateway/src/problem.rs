@@ -242,7 +242,12 @@ impl Problem {
     pub(crate) fn is_temporary(&self) -> bool {
         let is_of_producer = self.code.class() == ErrorCode::PRODUCER_FENCED.class()
             || self.code == ErrorCode::TOPIC_MISMATCH;
-        self.is_retryable() || self.status.is_server_error() || is_of_producer
+        self.is_retryable() || self.status.is_server_error() || is_of_producer || self.is_blocked()
+    }
+
+    /// Whether a publish has to wait for a failover, a restore, or room in a quota.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.code == ErrorCode::READ_ONLY_TOPIC || self.code == ErrorCode::QUOTA_EXCEEDED
     }
 
     /// How long to wait before the same request; `None`: unknown.

@@ -247,7 +247,10 @@ fn caller_over_its_quota_gets_429_and_nothing_is_stored() {
         "{full}"
     );
     let full = call("/ingest", &publish);
-    assert!(full.starts_with("HTTP/1.1 409"), "{full}");
+    assert!(
+        full.starts_with("HTTP/1.1 503") && full.contains("retry-after: 5"),
+        "{full}"
+    );
     let listed = call("/../../quotas", &[]);
     assert!(
         listed.contains("\"pattern\":\"orders\",\"bytes\":1048576"),

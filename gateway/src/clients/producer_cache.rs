@@ -113,6 +113,26 @@ impl ProducerCache {
         Ok(send(&producer, messages, batching, is_accepted).await)
     }
 
+    /// Runs the checks of [`Batching::Checked`], and sends nothing.
+    pub(crate) async fn check(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        ack: Option<AckLevel>,
+        messages: &[Message],
+    ) -> Result<(), Error> {
+        let key = &self.key(caller, topic);
+        if let Some(producer) = self.find(key, ack) {
+            match producer.check_durable(messages).await {
+                Err(error) if is_outdated(&error) => {
+                    self.open.lock().topics.remove(key);
+                }
+                checked => return checked,
+            }
+        }
+        self.open(key, ack).await?.check_durable(messages).await
+    }
+
     /// Accepts one message, which fixes its order. The returned delivery resolves to the receipt.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ use crate::listener::LINGER_TIMEOUT;
 use crate::memory::CallerMemory;
 use crate::memory::arrival::{ArrivingBody, UNRESERVED_BYTES_MAX, body_cost};
 use crate::problem::Problem;
+use crate::request::headers::encodings;
 use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
 
 /// The largest body of a request that publishes no records.
@@ -73,7 +74,9 @@ impl<T: DeserializeOwned> JsonBody<T> {
                 "send JSON with the header `Content-Type: application/json`",
             ));
         }
-        if let Some(encoding) = content_encoding(&parts.headers) {
+        check_transfer_encoding(&parts.headers)?;
+        let encoding = encodings(&parts.headers, header::CONTENT_ENCODING);
+        if !encoding.is_empty() {
             return Err(Problem::media_type(format!(
                 "the body has the Content-Encoding `{encoding}`: send it without compression"
             )));
@@ -107,6 +110,7 @@ impl RawBody {
         memory: &CallerMemory,
         bytes_max: usize,
     ) -> Result<(Bytes, MemoryPermit), Problem> {
+        check_transfer_encoding(self.headers())?;
         receive(self.0.into_body(), memory, Purpose::HttpBodies, bytes_max).await
     }
 }
@@ -145,11 +149,14 @@ fn is_json(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
 }
 
-/// The encoding that was applied to the body, if any.
-fn content_encoding(headers: &HeaderMap) -> Option<&str> {
-    let value = headers.get(header::CONTENT_ENCODING)?;
-    let encoding = value.to_str().unwrap_or("unknown").trim();
-    (!encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")).then_some(encoding)
+/// The HTTP library removes the last `chunked`, and passes all other encodings on.
+fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+    match encodings(headers, header::TRANSFER_ENCODING).as_str() {
+        "" | "chunked" => Ok(()),
+        other => Err(Problem::media_type(format!(
+            "the body has the Transfer-Encoding `{other}`: use only `chunked`"
+        ))),
+    }
 }
 
 async fn receive(
@@ -178,7 +185,7 @@ async fn receive(
         let received = first.len() + all.len();
         let frame = tokio::select! {
             biased;
-            frame = next_frame(&mut body, arriving.as_mut(), received) => frame?,
+            frame = next_frame(&mut body, arriving.as_mut()) => frame?,
             () = &mut late => return Err(Problem::slow("less than 64 KiB of the body arrived within 30 s")),
         };
         let Some(frame) = frame else {
@@ -222,13 +229,12 @@ async fn receive(
 async fn next_frame(
     body: &mut Body,
     mut arriving: Option<&mut ArrivingBody>,
-    received: usize,
 ) -> Result<Option<Frame<Bytes>>, Problem> {
     let ended = |error| Problem::invalid(format!("the body ended early: {error}"));
     poll_fn(
         |cx| match (Pin::new(&mut *body).poll_frame(cx), &mut arriving) {
             (Poll::Ready(frame), _) => Poll::Ready(frame.transpose().map_err(ended)),
-            (Poll::Pending, Some(arriving)) => arriving.poll_refusal(cx, received).map(Err),
+            (Poll::Pending, Some(arriving)) => arriving.poll_refusal(cx).map(Err),
             (Poll::Pending, None) => Poll::Pending,
         },
     )
@@ -245,7 +251,7 @@ mod tests {
     async fn read(account: &MemoryAccount, body: Body) -> Result<(Vec<u8>, MemoryPermit), Problem> {
         let request = Request::post("/")
             .header("content-type", "application/json")
-            .extension(CallerMemory::new(account, "a"))
+            .extension(CallerMemory::new(account, "a").paced_by(Some(account.new_party())))
             .body(body);
         JsonBody(request.unwrap(), PhantomData)
             .read_messages(1 << 20)
@@ -269,6 +275,7 @@ mod tests {
     async fn half_sent_body_yields_its_memory_to_a_waiting_one() {
         for (length, status) in [(UNRESERVED_BYTES_MAX, 408), (UNRESERVED_BYTES_MAX + 1, 503)] {
             let account = MemoryAccount::new(4 << 20);
+            tokio::spawn(crate::memory::keep_reviewing(account.clone()));
             let half = stream::iter([Ok::<_, Infallible>(vec![b' '; length])]);
             let half = Body::from_stream(stream::StreamExt::chain(half, stream::pending()));
             let (half, whole) = tokio::join!(read(&account, half), read(&account, "[1]".into()));

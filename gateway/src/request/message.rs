@@ -19,7 +19,7 @@ use crate::problem::Problem;
 use crate::request::json::{CONTENT_TYPE, JSON, compact, null_as_default, present, time_to_live};
 
 /// The most messages of one request.
-pub(super) const MESSAGES_MAX: usize = 10_000;
+const MESSAGES_MAX: usize = 10_000;
 /// The most headers of one message.
 const HEADERS_MAX: usize = 256;
 /// The memory of a message with its delivery and result, and of a header, without their text.

@@ -19,6 +19,7 @@ use crate::live::fuzzing::refusals;
 use crate::memory::CallerMemory;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
+use crate::request::ingest::body::IngestBody;
 use crate::request::ingest::gzip;
 use crate::request::ingest::head::IngestHead;
 use crate::request::json::compact;
@@ -67,7 +68,7 @@ pub fn ingest(input: &[u8]) {
 async fn parse_ingest(mut parts: Parts, mut body: Bytes) -> Result<(), Problem> {
     webhooks::prepare(&mut parts.headers)?;
     let QueryParameters(parameters) = QueryParameters::from_request_parts(&mut parts, &()).await?;
-    let head = IngestHead::parse(parameters, &parts.headers)?;
+    let head = IngestHead::parse(parameters, &parts.headers, "client/fuzzer")?;
     if gzip::is_used(&parts.headers)? {
         let memory = CallerMemory::new(&MemoryAccount::default(), "client/fuzzer");
         let mut permit = memory.take(Purpose::HttpBodies, 1).await?;
@@ -77,7 +78,9 @@ async fn parse_ingest(mut parts: Parts, mut body: Bytes) -> Result<(), Problem> 
     // The values are parts of the body, in order, and only separators are left out.
     let mut left_out = Vec::new();
     let mut rest = &*body;
-    for message in head.messages(&body, head.values(&body, DOCUMENT_BYTES_MAX)?) {
+    let mut checked = IngestBody::check(head, body.clone(), DOCUMENT_BYTES_MAX).await?;
+    for message in std::iter::from_fn(|| checked.has_more().then(|| checked.take_part())).flatten()
+    {
         let value = message.value_bytes();
         if !body.is_empty() {
             let (before, from_value) = rest.split_at(value.as_ptr().addr() - rest.as_ptr().addr());

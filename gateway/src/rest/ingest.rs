@@ -1,6 +1,7 @@
 //! Publishes any body, for senders that know nothing about this API.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use axum::extract::State;
 use axum::http::header;
@@ -10,9 +11,11 @@ use serde::Serialize;
 
 use crate::app::App;
 use crate::clients::producer_cache::Batching;
+use crate::clients::publication::Publication;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::RawBody;
+use crate::request::ingest::body::IngestBody;
 use crate::request::ingest::gzip;
 use crate::request::ingest::head::{IngestHead, IngestParameters, media_type};
 use crate::request::message::{TRACEPARENT, TRACESTATE};
@@ -62,7 +65,7 @@ async fn ingest(
     let headers = request.headers();
     let is_gzipped = gzip::is_used(headers)?;
     let is_protobuf = media_type(headers) == PROTOBUF;
-    let mut head = IngestHead::parse(parameters, headers)?;
+    let mut head = IngestHead::parse(parameters, headers, caller.principal())?;
     if let Some(context) = traceparent(headers) {
         head.set_header(TRACEPARENT, Some(context));
         head.set_header(TRACESTATE, tracestate(headers));
@@ -75,26 +78,23 @@ async fn ingest(
     if is_gzipped {
         body = gzip::decode(body, bytes_max, &memory, &mut permit).await?;
     }
-    let values = head.values(&body, bytes_max)?;
-    memory.grow_body(&mut permit, head.overhead(values.len()))?;
+    let expansion = body.len().saturating_sub(received);
+    let body = IngestBody::check(head, body, bytes_max).await?;
+    memory.grow_body(&mut permit, body.overhead())?;
     // The guard has charged the bytes that were received.
-    let uncharged = body.len().saturating_sub(received) + head.copied_bytes(values.len());
+    let uncharged = expansion + body.copied_bytes();
     app.host()
         .charge_quota(&caller, QuotaLimit::Publish, uncharged as u64);
 
-    let messages = head.messages(&body, values);
-    let ack = Some(AckLevel::Quorum);
-    let results = app
-        .publish(
-            caller,
-            topic,
-            ack,
-            messages,
-            Batching::Checked,
-            Arc::new(permit),
-        )
-        .await?;
-    let ingested = summary(results.into_iter().map(|result| Ok(result?.duplicate)))?;
+    let turn = app.enter_backlog(&caller, &topic, permit.bytes()).await?;
+    let tasks = app.tasks().clone();
+    let is_accepted = Arc::<AtomicBool>::default();
+    let publication = Publication::new(tasks, Arc::clone(&is_accepted), async move {
+        let _held = (turn, permit);
+        publish_parts(&app, &caller, &topic, body, &is_accepted).await
+    });
+    let ingested = publication.await?;
+
     Ok(if is_protobuf {
         JsonResponse::raw([(header::CONTENT_TYPE, PROTOBUF)])
     } else {
@@ -102,35 +102,74 @@ async fn ingest(
     })
 }
 
-/// Senders take any 2xx for complete success, so one failed message fails the request.
-/// `Ok(true)` is a duplicate.
-fn summary(
-    results: impl ExactSizeIterator<Item = Result<bool, Problem>>,
+/// Stops after a part with a failure. A body without messages has one empty part, so that its
+/// sender learns of a wrong topic too.
+async fn publish_parts(
+    app: &App,
+    caller: &Caller,
+    topic: &str,
+    mut body: IngestBody,
+    is_accepted: &AtomicBool,
 ) -> Result<Ingested, Problem> {
-    let count = results.len();
-    let mut ingested = Ingested::default();
-    let mut failure: Option<Problem> = None;
-    let mut may_be_stored = false;
-    for result in results {
+    let producers = app.producers();
+    let ack = Some(AckLevel::Quorum);
+    if let Some(largest) = body.largest_of_parts() {
+        producers.check(caller, topic, ack, &[largest]).await?;
+    }
+
+    let mut outcomes = IngestOutcomes::default();
+    loop {
+        let part = body.take_part();
+        let results = producers
+            .publish(caller, topic, ack, &part, Batching::Checked, is_accepted)
+            .await;
+        for result in results.unwrap_or_else(|error| vec![Err(error)]) {
+            outcomes.add(
+                result
+                    .map(|receipt| receipt.duplicate)
+                    .map_err(Problem::from),
+            );
+        }
+
+        if outcomes.failure.is_some() || !body.has_more() {
+            return outcomes.summary(body.count());
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct IngestOutcomes {
+    ingested: Ingested,
+    failure: Option<Problem>,
+    may_be_stored: bool,
+}
+
+impl IngestOutcomes {
+    /// `Ok(true)` is a duplicate.
+    fn add(&mut self, result: Result<bool, Problem>) {
         match result {
-            Ok(true) => ingested.duplicates += 1,
-            Ok(false) => ingested.stored += 1,
+            Ok(true) => self.ingested.duplicates += 1,
+            Ok(false) => self.ingested.stored += 1,
             Err(problem) => {
-                may_be_stored |= problem.outcome() != "not_applied";
+                self.may_be_stored |= problem.outcome() != "not_applied";
                 // The sender is to retry if that can store any further message.
-                if !failure.as_ref().is_some_and(Problem::is_temporary) {
-                    failure = Some(problem);
+                if !self.failure.as_ref().is_some_and(Problem::is_temporary) {
+                    self.failure = Some(problem);
                 }
             }
         }
     }
-    match failure {
-        None => Ok(ingested),
-        Some(problem) if ingested.stored == 0 && !may_be_stored => Err(problem),
-        Some(problem) => Err(problem.partly_applied(&format!(
-            "{} of {count} messages are known to be stored",
-            ingested.stored + ingested.duplicates
-        ))),
+
+    /// Senders take any 2xx for complete success, so one failed message fails the request.
+    fn summary(self, count: usize) -> Result<Ingested, Problem> {
+        match self.failure {
+            None => Ok(self.ingested),
+            Some(problem) if self.ingested.stored == 0 && !self.may_be_stored => Err(problem),
+            Some(problem) => Err(problem.partly_applied(&format!(
+                "{} of {count} messages are known to be stored",
+                self.ingested.stored + self.ingested.duplicates
+            ))),
+        }
     }
 }
 
@@ -142,8 +181,12 @@ mod tests {
     fn partly_stored_request_fails_and_says_so() {
         let lasting = Err(Problem::forbidden("denied"));
         let temporary = Err(Problem::overloaded("busy"));
-        let results = [Ok(false), lasting.clone(), temporary, lasting, Ok(true)];
-        let problem = summary(results.into_iter()).unwrap_err();
+        let mut outcomes = IngestOutcomes::default();
+        for result in [Ok(false), lasting.clone(), temporary, lasting, Ok(true)] {
+            outcomes.add(result);
+        }
+
+        let problem = outcomes.summary(5).unwrap_err();
         assert_eq!(
             problem.detail(),
             "2 of 5 messages are known to be stored: busy"

@@ -18,6 +18,9 @@ use crate::routes::authenticate::bearer;
 const BASIC: HeaderValue = HeaderValue::from_static("Basic realm=\"quorate\"");
 /// About as long as an election takes.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// For conditions that last longer, because senders count their attempts. An OTLP exporter has 10 s
+/// for all of them by default.
+const RETRY_AFTER_BLOCKED: Duration = Duration::from_secs(5);
 /// A browser sends at least one of these with a form.
 const BROWSER_HEADERS: [&str; 3] = ["sec-fetch-site", "referer", "upgrade-insecure-requests"];
 
@@ -80,17 +83,18 @@ fn password_as_bearer(encoded: &str) -> Option<HeaderValue> {
 /// Only 503 is retried by all senders: Alertmanager gives up after 408 and 429, OTLP exporters
 /// after 500 and 507, and syslog-ng after the third 504.
 fn with_common_status(problem: Problem) -> Problem {
-    if problem.is_temporary() {
-        let wait = problem.retry_after().unwrap_or(RETRY_AFTER);
-        problem
-            .with_status(StatusCode::SERVICE_UNAVAILABLE)
-            .with_retry_after(wait)
-    } else if problem.status() == StatusCode::TOO_MANY_REQUESTS {
-        // A full storage quota, for which senders would retry 429 in vain.
-        problem.with_status(StatusCode::CONFLICT)
-    } else {
-        problem
+    if !problem.is_temporary() {
+        return problem;
     }
+
+    let wait = match problem.retry_after() {
+        Some(wait) => wait,
+        None if problem.is_blocked() => RETRY_AFTER_BLOCKED,
+        None => RETRY_AFTER,
+    };
+    problem
+        .with_status(StatusCode::SERVICE_UNAVAILABLE)
+        .with_retry_after(wait)
 }
 
 #[cfg(test)]
@@ -108,8 +112,9 @@ mod tests {
             (ErrorCode::FRAME_TIMEOUT, 503),
             (ErrorCode::CLOSED, 503),
             (ErrorCode::UNKNOWN_PRODUCER, 503),
-            (ErrorCode::QUOTA_EXCEEDED, 409),
-            (ErrorCode::READ_ONLY_TOPIC, 409),
+            (ErrorCode::QUOTA_EXCEEDED, 503),
+            (ErrorCode::READ_ONLY_TOPIC, 503),
+            (ErrorCode::PRECONDITION_FAILED, 409),
             (ErrorCode::UNKNOWN_TOPIC, 404),
             (ErrorCode::BATCH_TOO_LARGE, 413),
         ] {

@@ -130,7 +130,7 @@ impl HttpClient {
     ) -> HttpResponse {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         self.send(request.body(body.into()).unwrap()).await
     }

@@ -118,9 +118,14 @@ async fn lines_and_elements_become_messages() {
     let lines = "\u{feff}{\"a\": 1}\r\n\r\n \n2";
     assert_eq!(hooks.store("", &[NDJSON, GZIP], gzip(lines)).await, [2, 0]);
     assert_eq!(hooks.store("", &[NDJSON], "\n").await, [0, 0]);
+    assert_eq!(hooks.store("split=array", &[], " [ ] ").await, [0, 0]);
     hooks.store("split=lines", &[TEXT], " a {\n").await;
     hooks
-        .store("split=array", &[TEXT], "\u{feff}[ \"b\", [1, 2],\nnull ]\n")
+        .store(
+            "split=array",
+            &[TEXT],
+            "\u{feff}[ \"b\", [1, 2] ,\nnull ]\n",
+        )
         .await;
     let values = ["{\"a\": 1}", "2", " a {", "\"b\"", "[1, 2]", "null"];
     assert_eq!(hooks.stored("value").await, values);
@@ -132,6 +137,7 @@ async fn lines_and_elements_become_messages() {
 async fn malformed_request_ingests_nothing() {
     let hooks = Hooks::start("{}").await;
     let deep = "[".repeat(65) + &"]".repeat(65);
+    let late = "1\n".repeat(10_000) + "{";
     let cases: &[(&str, RequestHeaders<'_>, &[u8], &str)] = &[
         ("", &[NDJSON], b"1\n\n{\"a\":", "line 3: invalid JSON"),
         ("", &[NDJSON], b"1\n\"\xff\"", "line 2: invalid JSON"),
@@ -165,6 +171,13 @@ async fn malformed_request_ingests_nothing() {
             b"1",
             "is repeated",
         ),
+        ("split=array", &[], b"{}", "not a JSON array"),
+        ("id_field=", &[], b"1", "is empty"),
+        ("id_field=id", &[TEXT], b"id=1", "invalid JSON"),
+        ("id_field=id", &[NDJSON], b"{\"id\":1}\n{}", "line 2"),
+        ("id_field=id&id_header=host", &[], b"1", "not both"),
+        ("id_scope=caller", &[], b"1", "`sender`"),
+        ("", &[NDJSON], late.as_bytes(), "line 10001"),
         ("key=a&key_header=host", &[], b"1", "not both"),
         ("keep_headers=a,%20Cookie", &[], b"1", "never stored"),
         ("key_header=AUTHORIZATION", &[], b"1", "never stored"),
@@ -173,8 +186,6 @@ async fn malformed_request_ingests_nothing() {
     for (query, headers, body, reason) in cases {
         assert_refused(&hooks.post(query, headers, body).await, 400, reason);
     }
-    let brotli = hooks.post("", &[("content-encoding", "br")], "1").await;
-    assert_refused(&brotli, 415, "`br`");
     assert!(hooks.stored("value").await.is_empty());
 }
 
@@ -182,14 +193,13 @@ async fn malformed_request_ingests_nothing() {
 async fn request_beyond_a_limit_ingests_nothing() {
     let hooks = Hooks::start("{}").await;
     let bytes_max = Limits::default().body_bytes_max;
-    let long_key = format!("split=lines&key={}", "k".repeat(1024));
+    let long_key = format!("split=lines&key={}", "k".repeat(128 + 1024));
     for (query, body, reason) in [
         ("split=lines", " ".repeat(bytes_max + 1), "decoded body"),
-        ("split=lines", "1\n".repeat(10_001), "10000 lines"),
         (
-            "split=array",
-            format!("[{}1]", "1,".repeat(10_000)),
-            "10000 elements",
+            "split=lines",
+            "1\n".repeat(10_000) + &"2".repeat(2 << 20),
+            "hooks",
         ),
         (
             "split=lines",
@@ -205,10 +215,107 @@ async fn request_beyond_a_limit_ingests_nothing() {
         assert_refused(&hooks.post(query, &[GZIP], gzip(&body)).await, 413, reason);
     }
     assert!(hooks.stored("value").await.is_empty());
+}
+
+#[quorate_tests::test]
+async fn only_bytes_limit_the_messages_of_a_body() {
+    let numbers = Vec::from_iter((0..10_002).map(|number| number.to_string()));
+    let array = format!("[{}]", numbers.join(","));
+    let limits = Limits {
+        body_bytes_max: array.len(),
+        ..Limits::default()
+    };
+    let hooks = Hooks(TestServer::with(limits).await);
+    assert_eq!(hooks.admin().await.put(TOPIC, "{}").await.status, 201);
+
+    let headers = [NDJSON, ("idempotency-key", "a")];
     assert_eq!(
-        hooks.store("", &[NDJSON], "1\n".repeat(10_000)).await,
-        [10_000, 0]
+        hooks.store("", &headers, numbers.join("\n")).await,
+        [10_002, 0]
     );
+    assert_eq!(
+        hooks.store("split=array", &headers, array).await,
+        [0, 10_002]
+    );
+}
+
+#[quorate_tests::test]
+async fn encoding_that_is_not_decoded_is_refused() {
+    let hooks = Hooks::start("{}").await;
+    let plain = ("content-encoding", "identity");
+    let body = r#"{"records":[{"value":"x"}]}"#;
+    for route in ["ingest", "records"] {
+        for header in [
+            ("content-encoding", "br"),
+            ("content-encoding", "gzip, gzip"),
+            ("content-encoding", "gz\u{ef}p"),
+            ("transfer-encoding", "gzip, chunked"),
+            ("transfer-encoding", "chunked, chunked"),
+        ] {
+            let path = format!("{TOPIC}/{route}");
+            let mut admin = hooks.admin().await;
+            let response = admin
+                .with_headers("POST", &path, &[JSON, plain, header], body)
+                .await;
+            assert_refused(&response, 415, header.1);
+        }
+    }
+
+    hooks
+        .store("", &[plain, ("transfer-encoding", "Chunked")], "1")
+        .await;
+    assert_eq!(hooks.stored("value").await, ["1"]);
+}
+
+#[quorate_tests::test]
+async fn id_field_makes_regrouped_retries_safe() {
+    let hooks = Hooks::start(r#"{"partitions":4}"#).await;
+    for (split, body, counts) in [
+        ("none", "\u{feff}{\"id\":\"a\",\"attempt\":1}", [1, 0]),
+        ("lines", "{\"id\":2}\n{\"attempt\":2,\"id\":\"a\"}", [1, 1]),
+        ("array", r#"[{"id":3},{"id":"a"},{"id":2}]"#, [1, 2]),
+    ] {
+        let query = format!("id_field=id&split={split}");
+        let stored = hooks
+            .store(&query, &[("idempotency-key", "same")], body)
+            .await;
+        assert_eq!(stored, counts, "{split}");
+    }
+}
+
+#[quorate_tests::test]
+async fn id_scope_separates_senders_for_every_kind_of_id() {
+    let hooks = Hooks::start("{}").await;
+    let password = basic(&format!(":{TOKEN}"));
+    let kinds: [(&str, RequestHeaders<'_>); 5] = [
+        ("id_field=id", &[]),
+        ("", &[("idempotency-key", "1001")]),
+        ("id_header=x", &[("x", "1002")]),
+        ("", &[("ce-source", "s"), ("ce-id", "b")]),
+        ("", &[EVENT]),
+    ];
+    for (query, admin) in kinds {
+        let till = &*[admin, &[("authorization", password.as_str())]].concat();
+        for (scope, headers, counts) in [
+            ("", admin, [1, 0]),
+            ("id_scope=topic", till, [0, 1]),
+            ("id_scope=sender", till, [1, 0]),
+            ("id_scope=sender", admin, [1, 0]),
+            ("id_scope=sender", till, [0, 1]),
+        ] {
+            let query = format!("{query}&{scope}");
+            let stored = hooks
+                .store(&query, headers, r#"{"source":"s","id":"a"}"#)
+                .await;
+            assert_eq!(stored, counts, "{query} {headers:?}");
+        }
+    }
+
+    // By the formulas in the reference.
+    let ids = hooks.stored("id").await;
+    assert_eq!(ids[0], "0775ff9d-4b76-5753-ad9e-9f9df18b2094");
+    assert_eq!(ids[1], "b333c22f-d7ec-56b2-b383-e7eac4b4a83f");
+    assert_eq!(ids[3], "06fd4c5d-accb-5612-b51f-e5836e1e37b9");
 }
 
 #[quorate_tests::test]

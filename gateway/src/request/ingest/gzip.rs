@@ -10,7 +10,7 @@ use quorate_net::memory::MemoryPermit;
 use crate::memory::CallerMemory;
 use crate::memory::arrival::body_cost;
 use crate::problem::Problem;
-use crate::request::headers::list_items;
+use crate::request::headers::encodings;
 
 /// The input that is decoded before other requests get a turn. Input can take time without giving
 /// any output. The decoder itself ends a step when its buffer of 32 KiB is full.
@@ -20,11 +20,7 @@ const DECODER_BYTES: u64 = 96 << 10;
 
 /// Whether the body is gzipped. Other encodings are refused.
 pub(crate) fn is_used(headers: &HeaderMap) -> Result<bool, Problem> {
-    let encodings: Vec<_> = list_items(headers, header::CONTENT_ENCODING)
-        .map(str::to_ascii_lowercase)
-        .filter(|encoding| !matches!(encoding.as_str(), "" | "identity"))
-        .collect();
-    match encodings.join(", ").as_str() {
+    match encodings(headers, header::CONTENT_ENCODING).as_str() {
         "" => Ok(false),
         "gzip" | "x-gzip" => Ok(true),
         other => Err(Problem::media_type(format!(

@@ -4,11 +4,13 @@ use axum::http::{HeaderMap, HeaderName, header};
 use bytes::Bytes;
 use quorate::{Message, MessageId};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::problem::Problem;
 use crate::request::ingest::cloud_event::{self, BATCHED, HEADER_PREFIX, STRUCTURED, unquoted};
-use crate::request::ingest::split::{BodySplit, BodyValue, ValueSyntax};
-use crate::request::json::{CONTENT_TYPE, JSON, is_json_type};
+use crate::request::ingest::id_field::IdField;
+use crate::request::ingest::split::{BodySplit, without_mark};
+use crate::request::json::{CONTENT_TYPE, JSON, is_json_type, is_shallow};
 use crate::request::message::{HEADER_OVERHEAD, MESSAGE_OVERHEAD};
 
 const NDJSON: [&str; 5] = [
@@ -28,6 +30,8 @@ const SECRET_HEADERS: [&str; 5] = [
 ];
 /// The namespace of request ids that are not UUIDs. Stored ids depend on it, so it never changes.
 const REQUEST_IDS: MessageId = MessageId::new(0xd4a8_06f1_5b7e_4c39_9a20_e6c3_71b8_f52d);
+/// The namespace of principals, for `id_scope=sender`. It never changes either.
+const SENDERS: MessageId = MessageId::new(0x91f4_2d68_c7a0_4be5_83b1_0e6d_4a95_f7c2);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -46,24 +50,49 @@ pub(crate) struct IngestParameters {
     id_header: Option<String>,
     /// The request headers to store with each message, separated by commas.
     keep_headers: Option<String>,
+    /// The JSON field that identifies each message: a name, or a JSON Pointer such as `/data/id`.
+    id_field: Option<String>,
+    /// With `sender`, equal ids of different principals are not duplicates; default: `topic`.
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    #[cfg_attr(test, schemars(extend("enum" = ["topic", "sender"])))]
+    id_scope: Option<IdScope>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum IdScope {
+    Topic,
+    Sender,
+}
+
+/// What each value must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ValueSyntax {
+    Any,
+    Json,
+    CloudEvent,
 }
 
 /// Where the ids of a request's messages come from.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum MessageIds {
     /// The only message has this id.
     Single(MessageId),
     /// Message i gets the UUIDv5 of this id and i, as on the JSON route.
     Numbered(MessageId),
+    /// Each value has its id in this field.
+    InField(IdField),
     /// A value that is a CloudEvent has an id, and others have none.
     OfValues,
 }
 
 #[derive(Debug)]
 pub(crate) struct IngestHead {
-    split: BodySplit,
+    pub(super) split: BodySplit,
     syntax: ValueSyntax,
     ids: MessageIds,
+    /// The namespace of the principal, if ids are scoped by it.
+    sender: Option<MessageId>,
     key: Option<Bytes>,
     headers: Vec<(String, Bytes)>,
 }
@@ -72,6 +101,7 @@ impl IngestHead {
     pub(crate) fn parse(
         parameters: IngestParameters,
         headers: &HeaderMap,
+        principal: &str,
     ) -> Result<Self, Problem> {
         let media_type = media_type(headers);
         let has_events = [STRUCTURED, BATCHED].contains(&media_type.as_str());
@@ -96,15 +126,23 @@ impl IngestHead {
             }
             BodySplit::Lines | BodySplit::Array => (ValueSyntax::Json, Some(JSON)),
         };
-        let ids = match (&parameters.id_header, binary_event) {
-            (Some(name), _) => numbered_by(headers, name)?,
-            (None, Some(id)) if split == BodySplit::None => MessageIds::Single(id),
-            (None, Some(id)) => MessageIds::Numbered(id),
+
+        let ids = match (parameters.id_field, &parameters.id_header, binary_event) {
+            (Some(_), Some(_), _) => {
+                return Err(Problem::invalid("give `id_field` or `id_header`, not both"));
+            }
+            (Some(name), None, _) => MessageIds::InField(IdField::parse(name)?),
+            (None, Some(name), _) => numbered_by(headers, name)?,
+            (None, None, Some(id)) if split == BodySplit::None => MessageIds::Single(id),
+            (None, None, Some(id)) => MessageIds::Numbered(id),
             _ if syntax != ValueSyntax::CloudEvent && headers.contains_key("idempotency-key") => {
                 numbered_by(headers, "idempotency-key")?
             }
             _ => MessageIds::OfValues,
         };
+        let is_scoped = parameters.id_scope == Some(IdScope::Sender);
+        let sender = is_scoped.then(|| MessageId::named(SENDERS, principal.as_bytes()));
+
         let key = match (parameters.key, &parameters.key_header) {
             (Some(_), Some(_)) => {
                 return Err(Problem::invalid("give `key` or `key_header`, not both"));
@@ -117,6 +155,7 @@ impl IngestHead {
             split,
             syntax,
             ids,
+            sender,
             key,
             headers: kept_headers(headers, &listed, binary_event.is_some())?,
         };
@@ -134,58 +173,74 @@ impl IngestHead {
         }
     }
 
-    /// The values of a decoded body. `bytes_max` limits the copies of the key and the headers,
-    /// with which a small request could store a large amount.
-    pub(crate) fn values<'a>(
-        &self,
-        body: &'a [u8],
-        bytes_max: usize,
-    ) -> Result<Vec<BodyValue<'a>>, Problem> {
-        let values = self.split.values(body, self.syntax)?;
-        let count = values.len();
-        if self.copied_bytes(count) > bytes_max {
-            return Err(Problem::too_large(format!(
-                "the keys and headers of {count} messages are larger than {bytes_max} bytes: send fewer messages, or keep fewer headers"
-            )));
+    /// Says what is wrong with a value, if it cannot become a message.
+    pub(super) fn check(&self, value: &[u8]) -> Result<(), String> {
+        if self.syntax == ValueSyntax::Any && !matches!(self.ids, MessageIds::InField(_)) {
+            return Ok(());
         }
-        Ok(values)
+
+        let text = without_mark(value);
+        if !is_shallow(text) {
+            return Err("the JSON is nested too deeply".to_owned());
+        }
+        serde_json::from_slice::<&RawValue>(text).map_err(|error| {
+            // The caller names the line of the body.
+            format!("invalid JSON: {error}").replace(" at line 1 column", " at column")
+        })?;
+        self.id_in(value).map(drop)
     }
 
-    /// The size of the keys and headers of this many messages.
-    pub(crate) fn copied_bytes(&self, count: usize) -> usize {
+    /// The id that a value has in itself.
+    fn id_in(&self, value: &[u8]) -> Result<Option<MessageId>, String> {
+        let text = without_mark(value);
+        match (&self.ids, self.syntax) {
+            (MessageIds::InField(field), _) => field.id_in(text).map(Some),
+            (_, ValueSyntax::CloudEvent) => cloud_event::id_in_json(text).map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    fn message_id(&self, at: usize, value: &[u8]) -> Option<MessageId> {
+        let id = match self.ids {
+            MessageIds::Single(id) => id,
+            MessageIds::Numbered(id) => MessageId::named(id, at.to_string().as_bytes()),
+            MessageIds::InField(_) | MessageIds::OfValues => match self.id_in(value) {
+                Ok(id) => id?,
+                Err(_) => unreachable!("a value is checked before it becomes a message"),
+            },
+        };
+        let scoped = |sender| MessageId::named(sender, id.to_string().as_bytes());
+        Some(self.sender.map_or(id, scoped))
+    }
+
+    /// The size of the key and the headers of one message.
+    pub(super) fn copied_bytes(&self) -> usize {
         let headers = self.headers.iter();
         let headers: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
-        count * (headers + self.key.as_ref().map_or(0, Bytes::len))
+        headers + self.key.as_ref().map_or(0, Bytes::len)
     }
 
     /// The memory of this many messages beyond the estimate from the length of the body.
-    pub(crate) fn overhead(&self, count: usize) -> u64 {
+    pub(super) fn overhead(&self, count: usize) -> u64 {
         // As on the JSON route, the overhead of a message includes its content type.
         let each = MESSAGE_OVERHEAD + self.headers.len().saturating_sub(1) * HEADER_OVERHEAD;
-        (count.saturating_sub(1) * each + 2 * self.copied_bytes(count)) as u64
+        (count.saturating_sub(1) * each + 2 * count * self.copied_bytes()) as u64
     }
 
-    /// `values` must be those of `body`.
-    pub(crate) fn messages(&self, body: &Bytes, values: Vec<BodyValue<'_>>) -> Vec<Message> {
-        let messages = values.into_iter().enumerate().map(|(at, value)| {
-            let mut message = Message::new(body.slice_ref(value.bytes));
-            let id = match self.ids {
-                MessageIds::Single(id) => Some(id),
-                MessageIds::Numbered(id) => Some(MessageId::named(id, at.to_string().as_bytes())),
-                MessageIds::OfValues => value.event_id,
-            };
-            if let Some(id) = id {
-                message = message.id(id);
-            }
-            if let Some(key) = &self.key {
-                message = message.key(key.clone());
-            }
-            for (name, value) in &self.headers {
-                message = message.header(name.clone(), value.clone());
-            }
-            message
-        });
-        messages.collect()
+    /// Message number `at` of the request. Its value must have passed [`Self::check`].
+    pub(super) fn message(&self, at: usize, value: Bytes) -> Message {
+        let id = self.message_id(at, &value);
+        let mut message = Message::new(value);
+        if let Some(id) = id {
+            message = message.id(id);
+        }
+        if let Some(key) = &self.key {
+            message = message.key(key.clone());
+        }
+        for (name, value) in &self.headers {
+            message = message.header(name.clone(), value.clone());
+        }
+        message
     }
 }
 

@@ -1,16 +1,11 @@
-//! Cuts a body into the values of its messages, and checks all of them.
+//! Cuts a body into the values of its messages, one at a time.
 
-use std::fmt;
-
-use quorate::MessageId;
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use bytes::{Buf, Bytes};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::problem::Problem;
-use crate::request::ingest::cloud_event;
-use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
-use crate::request::message::MESSAGES_MAX;
+use crate::request::json::BYTE_ORDER_MARK;
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
@@ -20,119 +15,111 @@ pub(super) enum BodySplit {
     Array,
 }
 
-/// What each value must be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ValueSyntax {
-    Any,
-    Json,
-    CloudEvent,
+/// The values of a body, in order.
+#[derive(Clone, Debug)]
+pub(super) struct BodyValues {
+    split: BodySplit,
+    /// Of an array, valid JSON values with commas between them.
+    rest: Bytes,
+    /// The number of the last line or element. Blank lines give no value, but count here.
+    number: usize,
 }
 
-#[derive(Debug)]
-pub(crate) struct BodyValue<'a> {
-    pub(super) bytes: &'a [u8],
-    /// The message id, if the value is a CloudEvent.
-    pub(super) event_id: Option<MessageId>,
-}
+impl BodyValues {
+    pub(super) fn new(split: BodySplit, body: Bytes) -> Result<Self, Problem> {
+        let rest = match (split, &*body) {
+            (BodySplit::Lines | BodySplit::Array, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
+                return Err(Problem::invalid("the body is UTF-16: send it as UTF-8"));
+            }
+            (BodySplit::Lines | BodySplit::Array, [0x1f, 0x8b, ..]) => {
+                return Err(Problem::invalid(
+                    "the body is compressed: send it with the header `Content-Encoding: gzip`",
+                ));
+            }
+            (BodySplit::Array, text) => body.slice_ref(between_brackets(text)?),
+            (BodySplit::None | BodySplit::Lines, _) => body,
+        };
+        Ok(Self {
+            split,
+            rest,
+            number: 0,
+        })
+    }
 
-impl ValueSyntax {
-    fn check(self, bytes: &[u8]) -> Result<BodyValue<'_>, String> {
-        let mut event_id = None;
-        if self != Self::Any {
-            let text = without_mark(bytes);
-            if !is_shallow(text) {
-                return Err("the JSON is nested too deeply".to_owned());
-            }
-            serde_json::from_slice::<&RawValue>(text).map_err(|error| {
-                // The caller names the line of the body.
-                format!("invalid JSON: {error}").replace(" at line 1 column", " at column")
-            })?;
-            if self == Self::CloudEvent {
-                event_id = Some(cloud_event::id_in_json(text)?);
-            }
-        }
-        Ok(BodyValue { bytes, event_id })
+    /// The problem for a fault in the last value, which says where that is.
+    pub(super) fn invalid(&self, reason: String) -> Problem {
+        Problem::invalid(match self.split {
+            BodySplit::None => reason,
+            BodySplit::Lines => format!("line {}: {reason}", self.number),
+            BodySplit::Array => format!("element {}: {reason}", self.number),
+        })
     }
 }
 
-impl BodySplit {
-    pub(super) fn values(
-        self,
-        body: &[u8],
-        syntax: ValueSyntax,
-    ) -> Result<Vec<BodyValue<'_>>, Problem> {
-        match (self, body) {
-            (Self::None, _) => Ok(vec![syntax.check(body).map_err(Problem::invalid)?]),
-            (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
-                Err(Problem::invalid("the body is UTF-16: send it as UTF-8"))
+impl Iterator for BodyValues {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let cut = match self.split {
+            BodySplit::None => {
+                self.number += 1;
+                return (self.number == 1).then(|| self.rest.clone());
             }
-            (_, [0x1f, 0x8b, ..]) => Err(Problem::invalid(
-                "the body is compressed: send it with the header `Content-Encoding: gzip`",
-            )),
-            (Self::Lines, _) => check_all(lines(body), "line", syntax),
-            (Self::Array, _) => check_all(elements(body)?, "element", syntax),
+            BodySplit::Lines => first_line,
+            BodySplit::Array => first_element,
+        };
+
+        while !self.rest.is_empty() {
+            let (value, rest) = cut(&self.rest);
+            let is_blank = value.trim_ascii_start().is_empty();
+            let value = (!is_blank).then(|| self.rest.slice_ref(value));
+            let used = self.rest.len() - rest.len();
+
+            self.rest.advance(used);
+            self.number += 1;
+            if value.is_some() {
+                return value;
+            }
         }
+        None
     }
 }
 
-/// Blank parts give no value, but count in the numbers of errors.
-fn check_all<'a>(
-    parts: impl IntoIterator<Item = &'a [u8]>,
-    unit: &str,
-    syntax: ValueSyntax,
-) -> Result<Vec<BodyValue<'a>>, Problem> {
-    let mut values = Vec::new();
-    for (number, part) in (1_usize..).zip(parts) {
-        if part.trim_ascii_start().is_empty() {
-            continue;
-        }
-        if values.len() == MESSAGES_MAX {
-            return Err(Problem::too_large(format!(
-                "the body has more than {MESSAGES_MAX} {unit}s: send them in several requests"
-            )));
-        }
-        let invalid = |reason| Problem::invalid(format!("{unit} {number}: {reason}"));
-        values.push(syntax.check(part).map_err(invalid)?);
-    }
-    Ok(values)
-}
-
-fn without_mark(text: &[u8]) -> &[u8] {
+pub(super) fn without_mark(text: &[u8]) -> &[u8] {
     let mark = BYTE_ORDER_MARK.as_bytes();
     text.strip_prefix(mark).unwrap_or(text)
 }
 
-/// Concatenated files have a byte-order mark in later lines too.
-fn lines(body: &[u8]) -> impl Iterator<Item = &[u8]> {
-    body.split(|byte| *byte == b'\n')
-        .map(|line| without_mark(line.strip_suffix(b"\r").unwrap_or(line)))
+/// The first line and the rest. Concatenated files have a byte-order mark in later lines too.
+fn first_line(text: &[u8]) -> (&[u8], &[u8]) {
+    let end = memchr::memchr(b'\n', text).map_or(text.len(), |at| at + 1);
+    let (line, rest) = text.split_at(end);
+    let line = line.strip_suffix(b"\n").unwrap_or(line);
+    (without_mark(line.strip_suffix(b"\r").unwrap_or(line)), rest)
 }
 
-fn elements(body: &[u8]) -> Result<Vec<&[u8]>, Problem> {
-    let invalid = |error| Problem::invalid(format!("the body is not a JSON array: {error}"));
-    let mut parser = serde_json::Deserializer::from_slice(without_mark(body));
-    let elements = parser.deserialize_seq(ElementsVisitor).map_err(invalid)?;
-    parser.end().map_err(invalid)?;
-    Ok(elements)
+fn between_brackets(body: &[u8]) -> Result<&[u8], Problem> {
+    let array = serde_json::from_slice::<&RawValue>(without_mark(body))
+        .map_err(|error| Problem::invalid(format!("the body is not a JSON array: {error}")))?;
+    match array.get().as_bytes() {
+        [b'[', elements @ .., b']'] => Ok(elements.trim_ascii()),
+        _ => Err(Problem::invalid(
+            "the body is not a JSON array: send one, or use `split=none`",
+        )),
+    }
 }
 
-/// Keeps at most one element beyond the limit, which is enough to refuse the body.
-struct ElementsVisitor;
+/// The first element, and the rest from the start of the next one.
+fn first_element(elements: &[u8]) -> (&[u8], &[u8]) {
+    let mut parser = serde_json::Deserializer::from_slice(elements);
+    let Ok(element) = <&RawValue>::deserialize(&mut parser) else {
+        unreachable!("the same parser has accepted the whole array");
+    };
 
-impl<'de> Visitor<'de> for ElementsVisitor {
-    type Value = Vec<&'de [u8]>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-        let mut elements = Vec::new();
-        while let Some(element) = array.next_element::<&RawValue>()? {
-            if elements.len() <= MESSAGES_MAX {
-                elements.push(element.get().as_bytes());
-            }
-        }
-        Ok(elements)
-    }
+    let (element, rest) = elements.split_at(element.get().len());
+    let rest = rest.trim_ascii_start();
+    (
+        element,
+        rest.strip_prefix(b",").unwrap_or(rest).trim_ascii_start(),
+    )
 }
