@@ -3,18 +3,21 @@
 //! Each metric is a field of [`Metrics`]. It is exported as `quorate_FIELD`, counters with the
 //! suffix `_total`, and the field's doc comment is its exported description.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Metric, Registry};
 use quorate_protocol::{Bounded, PeerFigures};
+use tokio::sync::watch;
 
 use crate::metrics::groups::{FailureMeter, GroupColumn, GroupFigures, GroupMeter, GroupMeters};
 use crate::metrics::histogram::Histogram;
 use crate::metrics::labelled::Labelled;
 use crate::metrics::number::{Counter, Gauge};
 use crate::metrics::principals::PrincipalMeters;
+use crate::metrics::tasks::Task;
 use crate::metrics::topics::{TopicColumn, TopicMeter, Topics};
 
 /// The first part of every metric name.
@@ -70,6 +73,8 @@ macro_rules! catalogue {
             topics: Arc<Topics>,
             groups: Arc<GroupMeters>,
             pub(crate) principals: PrincipalMeters,
+            /// The tasks that have panicked, and that nothing replaces.
+            pub(crate) panicked: watch::Sender<BTreeSet<Task>>,
             $($(#[doc = $meaning])+ pub $name: $kind,)+
         }
 
@@ -88,7 +93,8 @@ macro_rules! catalogue {
                 }
                 let MetricsBuilder { registry, described } = builder;
                 let principals = PrincipalMeters::default();
-                Self { registry, described, topics, groups, principals, $($name,)+ }
+                let panicked = watch::Sender::default();
+                Self { registry, described, topics, groups, principals, panicked, $($name,)+ }
             }
         }
     };
@@ -237,7 +243,7 @@ catalogue! {
     handshakes_in_flight: Gauge = Gauge::default(),
     /// QUIC retries: handshakes that had to prove the client's address first.
     retries: Counter = Counter::default(),
-    /// First packets of connections that were dropped unanswered, by `reason`: busy, rate.
+    /// First packets of connections that were refused or ignored, by `reason`: busy, rate.
     initials_dropped: Labelled<Counter> = Labelled::default(),
     /// Open tunnels at this broker's gateway.
     tunnels: Gauge = Gauge::default(),
@@ -253,6 +259,9 @@ catalogue! {
     auth_failures: Labelled<Counter> = Labelled::default(),
     /// HTTP requests that were refused or have failed, by `status`.
     http_errors: Labelled<Counter> = Labelled::default(),
+    /// Requests to `ingest` that were refused or have failed, by `status`. A 401 counts only if the
+    /// request had credentials.
+    ingest_errors: Labelled<Counter> = Labelled::default(),
     /// Start of the validity of this broker's certificate in seconds since the Unix epoch, by
     /// `role`.
     tls_not_before_seconds: Labelled<Gauge> = Labelled::default(),
@@ -285,6 +294,8 @@ catalogue! {
     task_stall_seconds: Histogram = Histogram::of_times(),
     /// Tasks and replicas that ended with a panic.
     panics: Counter = Counter::default(),
+    /// Tasks that have panicked, and stay stopped until the broker is restarted.
+    failed_tasks: Gauge = Gauge::default(),
     /// Always 1; the label `version` is that of the program.
     build_info: Labelled<Gauge> = Labelled::default(),
 }

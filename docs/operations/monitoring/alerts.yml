@@ -160,11 +160,11 @@ groups:
           description: "Replace the CAs as the manual describes. That takes more than a month."
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#a-certificate-expires
       - alert: QuorateMemoryFull
-        expr: rate(quorate_memory_refusals_total[2m]) > 0
+        expr: rate(quorate_memory_refusals_total[2m]) > 0 or quorate_memory_bytes{pool="partitions"} > ignoring(pool) group_left quorate_memory_limit_bytes / 2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses clients for lack of memory for {{ $labels.pool }}"
+          summary: "{{ $labels.instance }} is short of memory for {{ $labels.pool }}"
           description: "Give the broker more memory, add brokers, or lower the load."
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#space-or-memory-runs-out
       - alert: QuorateFlushesSlow
@@ -202,10 +202,11 @@ groups:
         expr: >-
           (increase(quorate_panics_total[10m]) > 0
           or (quorate_panics_total unless quorate_panics_total == last_over_time(quorate_panics_total[6h] offset 10m))) > 0
+          or quorate_failed_tasks > 0
         labels: {severity: critical}
         annotations:
           summary: "A task of {{ $labels.instance }} panicked"
-          description: "What it served was ended, nothing else. Please report what the log says."
+          description: "Please report what the log says. Restart the broker if it has the alarm task_failed."
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#a-broker-reports-a-fault
       - alert: QuorateGroupLagRises
         expr: >-
@@ -325,6 +326,23 @@ groups:
           summary: "The brokers keep denying access ({{ $labels.op }})"
           description: "The log message `access denied` names the principal and what it may not do."
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#access-is-denied
+      - alert: QuorateIngestRefused
+        expr: >-
+          sum by (job, status) (increase(quorate_ingest_errors_total{status!="503"}[10m]) > 0
+          or (quorate_ingest_errors_total{status!="503"} unless quorate_ingest_errors_total == last_over_time(quorate_ingest_errors_total[6h] offset 10m))) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "About {{ $value | printf \"%.0f\" }} requests of webhooks or log shippers were refused with status {{ $labels.status }}"
+          description: "Most senders drop such a request. The log message `request refused` has the sender's address and the topic."
+          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#ingest-refuses-requests
+      - alert: QuorateIngestUnavailable
+        expr: sum by (job) (rate(quorate_ingest_errors_total{status="503"}[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Webhooks or log shippers keep getting status 503"
+          description: "Senders retry only for a limited time. The log message `request failed` has the topic and the cause."
+          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#ingest-refuses-requests
       - alert: QuoratePublishFlood
         expr: >-
           ((sum by (job, topic) (rate(quorate_produce_records_total[5m])) > 1000

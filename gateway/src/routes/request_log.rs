@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use parking_lot::Mutex;
@@ -110,6 +110,8 @@ pub(crate) async fn log_request(
     let has_token = matches!(bearer(request.headers()), Ok(Some(_)));
     let connection = request.extensions().get::<ConnectionInfo>();
     let remote = connection.map(|connection| connection.address);
+    let has_credentials = request.headers().contains_key(header::AUTHORIZATION)
+        || connection.is_some_and(|connection| connection.certificate.is_some());
     let began = log.clock.monotonic();
     let mut response = next.run(request).await;
     let now = log.clock.monotonic();
@@ -119,6 +121,14 @@ pub(crate) async fn log_request(
         let status = problem.status();
         let is_token_refused = has_token && status == StatusCode::UNAUTHORIZED;
         app.host().count_error(status.as_u16(), is_token_refused);
+
+        // Some senders begin each delivery without their password, and wait for the challenge.
+        let is_challenge = status == StatusCode::UNAUTHORIZED && !has_credentials;
+        let is_ingest = matches!(topic_and_route(uri.path()), Some((_, "ingest")));
+        if is_ingest && method == Method::POST && !is_challenge {
+            app.host().count_ingest_error(status.as_u16());
+        }
+
         if let Some(suppressed) = log.due(now, status, has_token) {
             let request = id.to_str().unwrap_or_default();
             let path = Text::<PATH_BYTES_MAX>::clipped(&without_key(uri.path()));
@@ -167,12 +177,13 @@ fn detail_about_caller(problem: &Problem) -> Option<&str> {
         .then(|| problem.detail())
 }
 
+fn topic_and_route(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix("/v1/topics/")?.split_once('/')
+}
+
 /// The key of a record is data of the application, and logs are passed on in debug bundles.
 fn without_key(path: &str) -> String {
-    let route = path
-        .strip_prefix("/v1/topics/")
-        .and_then(|rest| rest.split_once('/'));
-    match route {
+    match topic_and_route(path) {
         Some((topic, rest)) if rest.starts_with("keys/") => format!("/v1/topics/{topic}/keys/KEY"),
         _ => path.to_owned(),
     }

@@ -2,6 +2,7 @@
 
 mod counters;
 mod incidents;
+mod ingest;
 mod prometheus;
 mod runbooks;
 mod watched_broker;
