@@ -582,7 +582,11 @@ impl StateMachine for PartitionMachine {
         };
         self.filed_ids
             .age(&self.dedup.window, entry.batch.append_time());
-        if entry.batch.attributes().has_ids || entry.index.get().is_multiple_of(MEASURE_INTERVAL) {
+        let has_shrunk = self.dedup.expire_receipts(entry.batch.append_time());
+        if has_shrunk
+            || entry.batch.attributes().has_ids
+            || entry.index.get().is_multiple_of(MEASURE_INTERVAL)
+        {
             self.measure();
         }
         self.report_window();

@@ -14,6 +14,15 @@ pub(crate) struct BatchFingerprint {
 }
 
 impl BatchFingerprint {
+    /// The sequence number after the batch.
+    pub(super) fn next_sequence(&self) -> Sequence {
+        Sequence::new(
+            self.base_sequence
+                .get()
+                .saturating_add(u64::from(self.count)),
+        )
+    }
+
     pub(crate) fn of_draft(draft: &DraftBatch) -> Self {
         Self {
             producer: draft.producer_id(),

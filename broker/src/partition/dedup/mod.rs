@@ -8,7 +8,10 @@ pub(crate) mod filed;
 mod fingerprint;
 mod id_map;
 mod limits;
+mod packed_producers;
 mod position;
+mod producer_state;
+mod producer_table;
 mod producers;
 mod spools;
 mod window;
@@ -24,6 +27,8 @@ pub(crate) use fingerprint::BatchFingerprint;
 pub use limits::DEDUP_IDS_MAX;
 pub(crate) use limits::WindowLimits;
 pub(crate) use position::BatchPosition;
+use producer_state::log_second;
+use producer_table::ProducerTable;
 use producers::Producers;
 pub(crate) use producers::SequenceVerdict;
 pub(crate) use spools::Spools;
@@ -136,9 +141,15 @@ impl Dedup {
         self.window.age(log_time);
     }
 
+    /// Applies the time of a committed entry of any kind, so that a partition which nobody writes
+    /// to can shrink. Returns whether memory may have been freed.
+    pub(crate) fn expire_receipts(&mut self, log_time: HybridTime) -> bool {
+        self.producers.applied.expire_receipts(log_second(log_time))
+    }
+
     /// Writes an empty window in the place of one with files, which differs between replicas.
     pub(crate) fn encode(&self, writer: &mut Writer) {
-        self.producers.encode(writer);
+        self.producers.applied.encode(writer);
         if self.window.has_files_part() {
             IdWindow::new(self.window.limits()).encode(writer);
         } else {
@@ -150,7 +161,8 @@ impl Dedup {
         reader: &mut Reader<'_>,
         limits: WindowLimits,
     ) -> Result<Self, CodecError> {
-        let producers = Producers::decode(reader)?;
+        let mut producers = Producers::default();
+        producers.applied = ProducerTable::decode(reader)?;
         let window = IdWindow::decode(reader, limits)?;
         Ok(Self { producers, window })
     }

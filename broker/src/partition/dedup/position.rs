@@ -55,13 +55,13 @@ impl BatchPosition {
     }
 }
 
-fn zigzag(from: u64, to: u64) -> u64 {
+pub(super) fn zigzag(from: u64, to: u64) -> u64 {
     let difference = to.wrapping_sub(from);
     let sign = if difference >> 63 == 1 { u64::MAX } else { 0 };
     (difference << 1) ^ sign
 }
 
-fn unzigzag(from: u64, distance: u64) -> u64 {
+pub(super) fn unzigzag(from: u64, distance: u64) -> u64 {
     let sign = if distance & 1 == 1 { u64::MAX } else { 0 };
     from.wrapping_add((distance >> 1) ^ sign)
 }

@@ -1,6 +1,7 @@
 //! Tests of the partition state machine, including restarts from a checkpoint.
 
 mod answers;
+mod ended_producers;
 mod filed_ids;
 mod model;
 mod pair;
