@@ -3,6 +3,7 @@
 use quorate::ErrorKind;
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::Role;
+use quorate_net::memory::Purpose;
 use quorate_protocol::ByteSize;
 use quorate_tests::{SingleBroker, client_builder};
 
@@ -36,5 +37,34 @@ pub(super) async fn too_many_clients(walk: &Walk) {
         full = walk.raised(admin, "memory_full", "connections") => full,
         () = async { loop { await_refusal().await } } => unreachable!(),
     };
+    full.ended(admin).await;
+}
+
+/// Partitions take the whole account. Clients still connect and publish.
+pub(super) async fn partitions_fill_the_account(walk: &Walk) {
+    let site = SingleBroker::of_cluster("test");
+    let environment = Environment {
+        memory: ByteSize::new(32 << 20),
+        ..site.environment()
+    };
+    let broker = Broker::start(site.config(), InitMode::Init, environment);
+    let broker = broker.await.unwrap();
+    let admin = &site.builder(broker.client_address()).await.unwrap().admin();
+    admin.create_topic("orders").await.unwrap();
+
+    let account = broker.memory();
+    let partitions = account.charge(Purpose::Partitions, account.total());
+    let full = walk.raised(admin, "memory_full", "partitions").await;
+
+    let identity = site.files.issue(Role::Client, "app", |_| {}).unwrap();
+    let address = broker.client_address().to_string();
+    let mut clients = Vec::new();
+    for _ in 0..10 {
+        let client = client_builder(&identity, &address).await.unwrap();
+        client.publish("orders", "hi").await.unwrap();
+        clients.push(client);
+    }
+
+    drop(partitions);
     full.ended(admin).await;
 }

@@ -80,7 +80,8 @@ impl Purpose {
             Self::Requests | Self::MessageIds | Self::Caches => 1,
         };
         let reserve = match self {
-            Self::Replication => total / 8,
+            // A new connection has to leave a sixteenth to the streams of the others.
+            Self::Connections | Self::Replication => total / 8,
             Self::Caches => 0,
             _ => total / 32,
         };
