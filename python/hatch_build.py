@@ -33,7 +33,7 @@ _HERE = Path(__file__).resolve().parent
 _WORKSPACE = _HERE / "rust" if (_HERE / "PKG-INFO").exists() else _HERE.parent
 
 # These members of the workspace are not compiled, but Cargo.lock is valid only with them.
-_ONLY_MANIFEST = {"sdk/testing", "tests", "tests/macros", "xtask"}
+_ONLY_MANIFEST = {"examples/shop/billing", "sdk/testing", "tests", "tests/macros", "xtask"}
 _OTHER_SOURCES = [
     "Cargo.toml",
     "Cargo.lock",

@@ -79,8 +79,8 @@ const FLOORS: [(&str, [u64; 3]); 12] = [
     ("raft", [0, 7, 0]),
 ];
 /// Ratchet: raised only with a reason in the commit. Many of them are only built with the features
-/// `rivals` and `s3`.
-const LOCKED_MAX: usize = 455;
+/// `rivals`, `s3` and `shop`.
+const LOCKED_MAX: usize = 482;
 
 fn read(path: &str) -> Table {
     let text = std::fs::read_to_string(source::workspace().join(path)).expect("a manifest");
@@ -179,7 +179,10 @@ fn every_shared_dependency_has_a_user() {
         .cloned()
         .collect();
     let mut used = BTreeSet::new();
-    for directory in source::CRATES.iter().chain(&["tests"]) {
+    for directory in source::CRATES
+        .iter()
+        .chain(&["tests", "examples/shop/billing"])
+    {
         if source::workspace()
             .join(directory)
             .join("Cargo.toml")

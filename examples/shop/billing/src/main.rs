@@ -1,0 +1,73 @@
+//! Writes each event of an order into the ledger, and one invoice for each order.
+
+mod pool;
+mod traces;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::{Client, HandlerRecord};
+use serde::Deserialize;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::pool::Pool;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Handlers at a time, and so also the most connections to the database.
+const PARALLEL: usize = 4;
+
+#[derive(Deserialize)]
+struct Event {
+    order: String,
+    status: String,
+    cents: i32,
+}
+
+async fn bill(pool: Arc<Pool>, record: HandlerRecord) -> Result<(), Error> {
+    let event: Event = record.json()?;
+    let id = record.result_id(0).to_string();
+
+    let mut database = pool.take().await?;
+    let transaction = database.transaction().await?;
+    let entry = "INSERT INTO ledger (id, order_id, status) VALUES ($1, $2, $3)
+                 ON CONFLICT (id) DO NOTHING";
+    let inserted = transaction
+        .execute(entry, &[&id, &event.order, &event.status])
+        .await?;
+    if inserted == 1 && event.status == "placed" {
+        let invoice = "INSERT INTO invoices (order_id, cents) VALUES ($1, $2)";
+        transaction
+            .execute(invoice, &[&event.order, &event.cents])
+            .await?;
+    }
+    transaction.commit().await?;
+
+    pool.put_back(database);
+    Ok(())
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Error> {
+    tracing_subscriber::fmt().with_ansi(false).init();
+    traces::write_to("spans.jsonl")?;
+    quorate::enable_opentelemetry();
+
+    let pool = Arc::new(Pool::new(std::env::var("SHOP_DATABASE")?.parse()?));
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop = async {
+        terminate.recv().await;
+    };
+
+    let client = Client::from_env().await?;
+    // Without a time limit, a query that hangs would hold back its partition for good.
+    let group = client.group("billing").topics(["orders"]);
+    let mut group = group.set("group.handle_timeout_ms", "5s").await?;
+    group
+        .process(PARALLEL, stop, |record| bill(Arc::clone(&pool), record))
+        .await?;
+
+    group.close().await;
+    client.close(Duration::from_secs(5)).await?;
+    Ok(())
+}

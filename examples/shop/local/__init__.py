@@ -1,0 +1,1 @@
+"""Runs the shop on one machine. In production, systemd or Kubernetes has this job."""

@@ -1,0 +1,1 @@
+"""The services that own the table `orders` and its outbox."""

@@ -1,0 +1,1 @@
+"""Injects faults into the running shop, and counts its rows."""
