@@ -30,6 +30,15 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         action: || run_if_installed(task::command("shellcheck", "").args(shell_scripts()?)),
     },
     Task {
+        name: "c",
+        about: "the warnings and the static analyser of GCC, on the scanner of the example shop",
+        action: || {
+            let arguments = "-std=c11 -Wall -Wextra -Wpedantic -Wconversion -Werror -fanalyzer \
+                             -Iinclude -S -o /dev/null examples/shop/scanner/scanner.c";
+            run_if_installed(&mut task::command("gcc", arguments))
+        },
+    },
+    Task {
         name: "workflows",
         about: "actionlint, on .github/workflows",
         action: || run_if_installed(&mut task::command("actionlint", "")),
@@ -86,7 +95,7 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
             // `--all-targets` would leave out those with `test = false`. `--benches` includes the
             // unit tests.
             let arguments = "clippy --workspace --lib --bins --examples --benches --test * \
-                             --features rivals --locked -- -D warnings";
+                             --features rivals,shop --locked -- -D warnings";
             task::run(&mut task::command("cargo", arguments))
         },
     },
@@ -103,8 +112,9 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
 ];
 
 /// The directories that are searched for shell scripts.
-const SHELL_DIRECTORIES: [&str; 7] = [
+const SHELL_DIRECTORIES: [&str; 8] = [
     ".ci",
+    "examples",
     "ffi",
     "node",
     "packaging",
@@ -113,8 +123,9 @@ const SHELL_DIRECTORIES: [&str; 7] = [
     "xtask",
 ];
 /// Each has a `pyproject.toml` that configures ruff and mypy.
-const PYTHON_PROJECTS: [&str; 6] = [
+const PYTHON_PROJECTS: [&str; 7] = [
     "python",
+    "examples/shop",
     "tests/conformance",
     "tests/kubernetes",
     "packaging",
@@ -202,6 +213,7 @@ fn python() -> Result {
             .args(["install", "--quiet", "--disable-pip-version-check"])
             .args(["-r", "python/requirements-lint.txt"])
             .args(["-r", "python/requirements-test.txt"])
+            .args(["-r", "examples/shop/requirements.txt"])
             .env_remove("PYTHONPATH"),
     )?;
     for project in PYTHON_PROJECTS {
@@ -222,7 +234,10 @@ fn python() -> Result {
 }
 
 fn node() -> Result {
-    run_if_installed(task::command("npm", "run lint").current_dir(task::root().join("node")))
+    for project in ["node", "examples/shop"] {
+        run_if_installed(task::command("npm", "run lint").current_dir(task::root().join(project)))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
