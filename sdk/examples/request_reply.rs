@@ -1,7 +1,7 @@
 //! Asks for a price and waits for the answer: `cargo run --example request_reply -- FRUIT`.
 //!
 //! Both sides are in this program. In practice they are two programs, and several processes can
-//! answer as members of a group.
+//! answer as members of a work queue.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -10,7 +10,9 @@ use std::time::Duration;
 use quorate::Client;
 
 async fn answer(client: Client) -> quorate::Result<()> {
-    let mut requests = client.group("prices").topics(["prices"]).await?;
+    // In partition order, one member gets all requests, and a failing request delays the rest.
+    let group = client.group("prices").topics(["prices"]);
+    let mut requests = group.set("group.order", "none").await?;
     while let Some(request) = requests.next().await {
         let request = request?;
         let price = match request.text() {
@@ -30,7 +32,12 @@ async fn main() -> quorate::Result<()> {
 
     let client = Client::from_env().await?;
     for topic in ["prices", "prices.replies"] {
-        client.admin().create_topic(topic).if_not_exists().await?;
+        client
+            .admin()
+            .create_topic(topic)
+            .retention_time(Duration::from_secs(3600))
+            .if_not_exists()
+            .await?;
     }
     let prices = client.requester("prices.replies").await?;
     let price = prices

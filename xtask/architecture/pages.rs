@@ -77,3 +77,32 @@ fn index_lists_every_page() {
         .collect();
     assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
 }
+
+/// The text without the indentation of its lines.
+fn unindented(text: &str) -> String {
+    text.lines()
+        .map(str::trim_start)
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// A code block after `<!-- Quoted from PATH -->` is a part of that file.
+#[test]
+fn quoted_code_is_in_its_file() {
+    let mut quotes = 0;
+    for page in source::everywhere("md") {
+        for marked in page.text.split("\n<!-- Quoted from ").skip(1) {
+            let (path, rest) = marked.split_once(" -->").expect("the end of the comment");
+            let block = rest.split("```").nth(1).expect("a code block");
+            let (_language, code) = block.split_once('\n').expect("a line of code");
+            let file = std::fs::read_to_string(source::workspace().join(path)).expect(path);
+            assert!(
+                unindented(&file).contains(&unindented(code)),
+                "{} quotes what {path} does not have:\n{code}",
+                page.path
+            );
+            quotes += 1;
+        }
+    }
+    assert!(quotes > 0, "no page marks a quotation");
+}
