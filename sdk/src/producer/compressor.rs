@@ -67,7 +67,7 @@ impl Compressor {
         }
         // The leader would have to decompress a larger batch to check the size of each record.
         let record_max = usize::try_from(record_bytes_max()).unwrap_or(usize::MAX);
-        fits(builder.len(), record_max) && !has_trace_context(builder)
+        fits(builder.len(), record_max) && !has_sampled_context(builder)
     }
 }
 
@@ -76,10 +76,12 @@ fn is_worth(plain: usize, packed: usize) -> bool {
 }
 
 /// The leader looks for it in the first record, unless the batch is compressed.
-fn has_trace_context(builder: &BatchBuilder) -> bool {
+fn has_sampled_context(builder: &BatchBuilder) -> bool {
     builder.first_record().is_some_and(|record| {
         let mut headers = record.headers();
-        headers.any(|(name, _)| name.eq_ignore_ascii_case(TraceContext::HEADER))
+        let header = headers.find(|(name, _)| name.eq_ignore_ascii_case(TraceContext::HEADER));
+        let context = header.and_then(|(_, value)| TraceContext::parse(value?));
+        context.is_some_and(|context| context.recorded)
     })
 }
 
@@ -89,6 +91,9 @@ mod tests {
     use quorate_protocol::{Codec, RecordDraft};
 
     use super::*;
+
+    const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    const UNSAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
 
     /// A batch of `len` bytes, whose one value is `percent` random.
     fn batch(len: usize, percent: usize, header: &str) -> BatchBuilder {
@@ -101,7 +106,7 @@ mod tests {
             let record = RecordDraft {
                 key: None,
                 value: Some(&value),
-                headers: &[(header, None)],
+                headers: &[("Traceparent", Some(header.as_bytes()))],
                 timestamp_us: 1,
                 id: None,
             };
@@ -131,7 +136,8 @@ mod tests {
             (9_001, 50, "h", record_max, false),
             (9_000, 70, "h", unlimited, false),
             (9_000, 4, "h", unlimited, false),
-            (9_000, 50, "Traceparent", unlimited, false),
+            (9_000, 50, SAMPLED, unlimited, false),
+            (9_000, 50, UNSAMPLED, unlimited, true),
         ];
         for (len, percent, header, record_max, expected) in cases {
             let modes = [
