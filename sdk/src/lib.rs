@@ -28,6 +28,7 @@ mod routing;
 mod runtime;
 mod spool;
 mod stats;
+mod telemetry;
 mod text;
 mod timeouts;
 mod topology;
@@ -107,3 +108,5 @@ pub use spool::{OpenSpool, RejectedMessage, Spool, SpoolMessages, SpoolStatus};
 #[doc(hidden)]
 pub use spool::{SpoolDirectory, SpoolFile};
 pub use stats::{CloseReport, LinkStats, Stats};
+#[cfg(feature = "opentelemetry_0_33")]
+pub use telemetry::otel::enable_opentelemetry;

@@ -3,7 +3,8 @@
 use crate::source;
 
 /// (what may be named, where: path prefixes)
-const HOMES: [(&[&str], &[&str]); 20] = [
+const HOMES: [(&[&str], &[&str]); 21] = [
+    (&["opentelemetry"], &["sdk/src/telemetry/", "examples/"]),
     (&["prometheus_client"], &["broker/src/metrics/"]),
     (&["raft", "protobuf", "slog"], &["broker/src/replication/"]),
     (

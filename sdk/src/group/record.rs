@@ -14,6 +14,7 @@ use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::record::Record;
+use crate::telemetry::{ClientSpan, Ending};
 
 /// Where a record is stored. No other record has the same place, even if its topic is deleted and
 /// recreated.
@@ -53,6 +54,8 @@ pub struct GroupRecord {
     /// While it is set, dropping the record counts no attempt: its `for_each` was cancelled, or it
     /// is on its way to a worker.
     pub(super) is_cancelled: Option<Arc<AtomicBool>>,
+    /// Ends with the answer.
+    pub(super) span: ClientSpan,
 }
 
 impl GroupRecord {
@@ -63,6 +66,12 @@ impl GroupRecord {
     ) -> Self {
         Self {
             assigned: Arc::clone(assigned),
+            span: ClientSpan::process(
+                &assigned.name,
+                &delivered.record,
+                delivered.attempt,
+                &assigned.core.clock,
+            ),
             record: delivered.record.clone(),
             topic_id: delivered.partition.0,
             delivered: Some(delivered),
@@ -115,6 +124,20 @@ impl GroupRecord {
     #[must_use]
     pub fn result_id(&self, number: u32) -> MessageId {
         self.record.derived_id_for(&self.assigned.name, number)
+    }
+
+    /// Awaits `work` with the record's span as the current one, so that its spans and messages join
+    /// the record's trace. The handlers of `run`, `process` and `for_each` need no such call.
+    ///
+    /// ```no_run
+    /// # async fn bill(client: quorate::Client, order: quorate::GroupRecord) -> quorate::Result<()> {
+    /// order.in_span(client.publish("invoices", "3.20")).await?;
+    /// order.ack();
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "opentelemetry_0_33")]
+    pub fn in_span<F: IntoFuture>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        self.span.scope().around(work.into_future())
     }
 
     /// Whether this member still owns the partition, and `group.handle_timeout_ms` has not expired.
@@ -257,6 +280,17 @@ impl GroupRecord {
         let Some(delivered) = self.delivered.take() else {
             return false;
         };
+        if self.span.is_open() {
+            self.span.end(match &answer {
+                Answer::Done => Ending::Done,
+                Answer::Retry { reason, .. } => Ending::Nacked(reason),
+                Answer::Reject { reason } => Ending::Rejected(reason),
+                Answer::Overdue | Answer::Early { .. } | Answer::Requeue { .. } => {
+                    Ending::Cancelled
+                }
+            });
+        }
+
         // The other answers ask for another delivery, which a late one gets too.
         let is_final = matches!(answer, Answer::Done | Answer::Reject { .. });
         let counts = self.assigned.take_answer(delivered, answer);
@@ -302,12 +336,14 @@ impl Drop for GroupRecord {
     fn drop(&mut self) {
         let has_panicked = std::thread::panicking();
         if self.delivered.is_none() || (self.is_acked_by_next() && !has_panicked) {
+            self.span.end(Ending::Done);
             return;
         }
         if self.implicit_ack == ImplicitAck::AfterDrop
             && !has_panicked
             && let Some(delivered) = self.delivered.take()
         {
+            self.span.end(Ending::Done);
             self.assigned.add_dropped(delivered);
             return;
         }
@@ -346,6 +382,7 @@ impl HandlerRecord {
             assigned: Arc::clone(&original.assigned),
             delivered: original.delivered.clone(),
             record: original.record.clone(),
+            span: original.span.share(),
             is_cancelled: None,
             ..*original
         })
@@ -370,5 +407,6 @@ impl Drop for HandlerRecord {
     fn drop(&mut self) {
         // Otherwise dropping this copy would count as a failed attempt.
         self.0.delivered = None;
+        self.0.span.disown();
     }
 }

@@ -137,9 +137,12 @@ impl Group {
                 next = self.next_independent(), if has_capacity => match next {
                     Some(Ok(mut record)) => {
                         record.is_cancelled = Some(Arc::clone(&handlers.is_cancelled));
+                        let scope = record.span.scope();
+                        let start = || scope.call(|| handler(record));
                         // A panic drops the record, which counts as a failed attempt.
-                        if let Ok(handled) = catch_unwind(AssertUnwindSafe(|| handler(record))) {
-                            handlers.start(handled.in_current_span(), core.opener.as_ref());
+                        if let Ok(handled) = catch_unwind(AssertUnwindSafe(start)) {
+                            let handled = scope.around(handled).in_current_span();
+                            handlers.start(handled, core.opener.as_ref());
                         }
                     }
                     // Missing records count as done.

@@ -12,10 +12,12 @@ use quorate_protocol::{BatchBuilder, BatchError, RecordDraft};
 use crate::error::{Error, Result};
 use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batcher::{PushError, PushOptions};
+use crate::producer::delivery::end_with_result;
 use crate::producer::shared::{Shared, push_error};
 use crate::producer::{Delivery, Producer};
 use crate::record::Receipt;
 use crate::record::level::AckLevel;
+use crate::telemetry::is_traced;
 
 /// A complete batch that is not accepted yet.
 struct AtomicBatch {
@@ -46,9 +48,34 @@ impl Producer {
         &self,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Vec<Delivery>> {
+        let mut spans = Vec::new();
+        let is_traced = is_traced();
+        let trace = |mut message| {
+            if is_traced {
+                spans.push(self.shared.trace(&mut message));
+            }
+            message
+        };
+        let batch = AtomicBatch::build(&self.shared, messages.into_iter().map(trace));
+
+        let sent = self.reserve_and_accept(batch).await;
+        match &sent {
+            Ok(deliveries) => {
+                for (span, delivery) in spans.into_iter().zip(deliveries) {
+                    end_with_result(span, Ok(delivery));
+                }
+            }
+            Err(error) => spans
+                .into_iter()
+                .for_each(|span| end_with_result(span, Err(error))),
+        }
+        sent
+    }
+
+    async fn reserve_and_accept(&self, batch: Result<AtomicBatch>) -> Result<Vec<Delivery>> {
         let shared = &*self.shared;
         let in_topic = |error: Error| error.in_topic(&shared.topic);
-        let batch = AtomicBatch::build(shared, messages).map_err(in_topic)?;
+        let batch = batch.map_err(in_topic)?;
         let bytes = batch.builder.len();
         let reservation = shared.context.budget.reserve(bytes).await?;
         let deliveries = self.accept_atomic(batch, true).map_err(in_topic)?;

@@ -15,6 +15,7 @@ use crate::producer::failures::{BatchCallers, BatchFailure};
 use crate::record::Receipt;
 use crate::record::level::AckLevel;
 use crate::runtime::clock::time_of;
+use crate::telemetry::{ClientSpan, Ending};
 
 /// Receives the results of messages that were sent with a tag, in one report per batch.
 ///
@@ -175,6 +176,8 @@ struct BatchProgress {
     wakers: Vec<Option<Waker>>,
     callers: BatchCallers,
     failure: Option<Box<BatchFailure>>,
+    /// The spans of the messages without a result, each with the index of its message.
+    spans: Vec<(u32, ClientSpan)>,
 }
 
 impl BatchState {
@@ -218,6 +221,7 @@ impl BatchState {
                 return;
             }
             progress.settled = Some(settled);
+            self.end_spans(&mut progress);
             // Under the lock, so that a message whose result was read is not in flight.
             let rest = u64::from(progress.messages).saturating_sub(progress.known.len() as u64);
             self.destination.answered.fetch_add(rest, Ordering::Relaxed);
@@ -250,6 +254,7 @@ impl BatchState {
         }
         progress.known.extend(known);
         progress.known.sort_unstable();
+        self.end_spans(&mut progress);
         // The slots stay: each delivery that continues waiting uses its own again.
         let wakers: Vec<_> = progress
             .wakers
@@ -258,6 +263,26 @@ impl BatchState {
             .collect();
         drop(progress);
         wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Ends the span when its message has a result, whether or not a delivery waits for that.
+    #[cold]
+    pub(super) fn add_span(&self, index: u32, span: ClientSpan) {
+        self.end_or_keep(&mut self.progress.lock(), index, span);
+    }
+
+    /// Runs under the lock, so that a program which has read a result can export its span and exit.
+    fn end_spans(&self, progress: &mut BatchProgress) {
+        for (index, span) in std::mem::take(&mut progress.spans) {
+            self.end_or_keep(progress, index, span);
+        }
+    }
+
+    fn end_or_keep(&self, progress: &mut BatchProgress, index: u32, mut span: ClientSpan) {
+        match self.receipt(progress, index) {
+            Some(result) => span.end(Ending::of(&result)),
+            None => progress.spans.push((index, span)),
+        }
     }
 
     /// Whether the batch has a result that is not a failure.

@@ -10,6 +10,7 @@ use crate::message::Message;
 use crate::producer::batch_state::{BatchState, Destination, Settled};
 use crate::producer::failures::{BatchCallers, BatchFailure};
 use crate::record::Receipt;
+use crate::telemetry::{ClientSpan, Ending};
 
 /// A future of the receipt of one accepted message. Dropping it does not cancel the message.
 ///
@@ -82,6 +83,18 @@ impl Delivery {
 
     pub(super) fn is_in_batch_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.state, &other.state)
+    }
+}
+
+/// Ends the span of a send with its refusal, or later with the result of its delivery.
+#[inline]
+pub(super) fn end_with_result(mut span: ClientSpan, sent: Result<&Delivery, &Error>) {
+    if !span.is_open() {
+        return;
+    }
+    match sent {
+        Ok(delivery) => delivery.state.add_span(delivery.index, span),
+        Err(error) => span.end(Ending::Failed(error)),
     }
 }
 

@@ -50,10 +50,12 @@ use crate::caller::{CallerId, UnreportedResult};
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
+use crate::producer::delivery::end_with_result;
 use crate::producer::failures::FlushMark;
 use crate::producer::shared::{Shared, push_error};
 use crate::runtime::timers::Timers;
 use crate::stats::CloseReport;
+use crate::telemetry::{ClientSpan, is_traced};
 
 /// Publishes to one topic, in order. Clones share the order, the buffers and the identity.
 ///
@@ -169,8 +171,11 @@ impl Producer {
     /// The message is too large or names a partition that does not exist, or the producer is closed
     /// or fenced. The message was not accepted.
     pub async fn send(&self, message: impl Into<Message>) -> Result<Delivery> {
-        let message: Message = message.into();
+        let mut message: Message = message.into();
+        let span = self.shared.trace(&mut message);
+
         let sent = self.send_within(&message, self.shared.timeout).await;
+        end_with_result(span, sent.as_ref());
         sent.map_err(|error| error.in_topic(&self.shared.topic))
     }
 
@@ -223,17 +228,44 @@ impl Producer {
         reason = "a refused message is given back whole"
     )]
     pub fn try_send(&self, message: impl Into<Message>) -> Result<Delivery, TrySendError> {
-        let message = message.into();
-        if self.shared.is_closed() {
-            return Err(TrySendError::Closed(message));
-        }
-        let options = self.push_options(self.shared.timeout);
-        match self.shared.accept_message(&message, options) {
-            Ok(pushed) => Ok(Delivery::new(pushed.state, pushed.index)),
-            Err(PushError::Full) => Err(TrySendError::Full(message)),
-            Err(PushError::Closed(_)) => Err(TrySendError::Closed(message)),
-            Err(refused) => Err(TrySendError::Invalid(message, push_error(refused))),
-        }
+        let mut message = message.into();
+        let own_headers = message.headers.len();
+        let span = self.shared.trace(&mut message);
+
+        let pushed = if self.shared.is_closed() {
+            Err(PushError::Closed(Error::closed("producer")))
+        } else {
+            let options = self.push_options(self.shared.timeout);
+            self.shared.accept_message(&message, options)
+        };
+        let refused = match pushed {
+            Ok(pushed) => {
+                let delivery = Delivery::new(pushed.state, pushed.index);
+                end_with_result(span, Ok(&delivery));
+                return Ok(delivery);
+            }
+            Err(refused) => refused,
+        };
+
+        // The next attempt has a context of its own.
+        message.headers.truncate(own_headers);
+        Err(match refused {
+            PushError::Full => {
+                if span.is_open() {
+                    end_with_result(span, Err(&push_error(refused)));
+                }
+                TrySendError::Full(message)
+            }
+            PushError::Closed(error) => {
+                end_with_result(span, Err(&error));
+                TrySendError::Closed(message)
+            }
+            refused => {
+                let error = push_error(refused);
+                end_with_result(span, Err(&error));
+                TrySendError::Invalid(message, error)
+            }
+        })
     }
 
     /// Accepts a borrowed message if the buffers have space now. Does not wait. May be called from
@@ -251,8 +283,22 @@ impl Producer {
             tag,
             ..self.push_options(shared.timeout)
         };
+        if is_traced() {
+            return self.accept_traced(message, options);
+        }
         shared.accept(message, options).map_err(push_error)?;
         Ok(())
+    }
+
+    #[cold]
+    fn accept_traced(&self, message: &MessageRef<'_>, options: PushOptions) -> Result<()> {
+        let shared = &*self.shared;
+        let (span, context) =
+            ClientSpan::send_ref(&shared.topic, message, &shared.context.core.clock);
+
+        let sent = delivery(context.apply(message, |message| shared.accept(message, options)));
+        end_with_result(span, sent.as_ref());
+        sent.map(drop)
     }
 
     /// Accepts a borrowed message like [`Self::try_send_ref`], but waits while the buffers are
@@ -265,16 +311,23 @@ impl Producer {
     /// accepted.
     pub async fn send_ref(&self, message: &MessageRef<'_>, tag: Option<NonZeroU64>) -> Result<()> {
         let shared = &*self.shared;
-        shared.check(message)?;
-        let reservation = shared.context.budget.reserve(message.cost()).await?;
-        let options = PushOptions {
-            tag,
-            prepaid: true,
-            ..self.push_options(shared.timeout)
+        let (span, context) =
+            ClientSpan::send_ref(&shared.topic, message, &shared.context.core.clock);
+
+        let sending = async {
+            let (_, cost) = context.apply(message, |message| shared.check(message))?;
+            let reservation = shared.context.budget.reserve(cost).await?;
+            let options = PushOptions {
+                tag,
+                prepaid: true,
+                ..self.push_options(shared.timeout)
+            };
+            let pushed = context.apply(message, |message| shared.accept(message, options));
+            delivery(pushed).inspect(|_| reservation.keep())
         };
-        shared.accept(message, options).map_err(push_error)?;
-        reservation.keep();
-        Ok(())
+        let sent = sending.await;
+        end_with_result(span, sent.as_ref());
+        sent.map(drop)
     }
 
     /// How many accepted messages have no result yet.

@@ -10,8 +10,13 @@ use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::PushOptions;
+use crate::producer::delivery::end_with_result;
 use crate::producer::shared::{Shared, push_error};
 use crate::producer::{Delivery, Producer};
+use crate::telemetry::is_traced;
+
+/// What a permit reserves for the headers of a trace context. `tracestate` may have 512 bytes.
+const CONTEXT_BYTES: usize = 1_024;
 
 /// Buffer space for one message. Dropping the permit gives the space back.
 #[must_use = "a permit holds space in the producer's buffers"]
@@ -30,8 +35,12 @@ impl Producer {
     /// A message of this size is never accepted, or the client is closed.
     pub async fn reserve(&self, bytes: usize) -> Result<Permit> {
         let shared = &self.shared;
-        let cost = MessageRef::default().cost().saturating_add(bytes);
+        let mut cost = MessageRef::default().cost().saturating_add(bytes);
         shared.check_cost(cost)?;
+        if is_traced() && shared.message_limit.allows(cost + CONTEXT_BYTES) {
+            cost += CONTEXT_BYTES;
+        }
+
         shared.context.budget.reserve(cost).await?.keep();
         Ok(Permit {
             shared: Arc::clone(shared),
@@ -45,9 +54,17 @@ impl Permit {
     /// has failed already if the message is larger than what was reserved, or if the producer is
     /// closed.
     pub fn send(mut self, message: impl Into<Message>) -> Delivery {
-        let message = message.into();
+        let mut message = message.into();
         let reserved = self.bytes;
         let shared = Arc::clone(&self.shared);
+
+        let own_headers = message.headers.len();
+        let span = shared.trace(&mut message);
+        // The permit has promised to take the message, if necessary without its context.
+        if span.is_open() && message.with_ref(|message| message.cost()) > reserved {
+            message.headers.truncate(own_headers);
+        }
+
         let mut send = || {
             let cost = message.with_ref(|message| message.cost());
             if cost > reserved {
@@ -65,7 +82,10 @@ impl Permit {
             self.bytes = reserved - cost;
             Ok(Delivery::new(pushed.state, pushed.index))
         };
-        send().unwrap_or_else(|error| {
+        let sent = send();
+        end_with_result(span, sent.as_ref());
+
+        sent.unwrap_or_else(|error| {
             let partition = PartitionId::new(message.partition.unwrap_or_default());
             let destination = Destination::new(Arc::clone(&shared.topic), partition, None);
             // The delivery may be detached, so a flush has to report this too.

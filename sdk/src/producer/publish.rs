@@ -18,6 +18,7 @@ use crate::producer::registry::ProducerOwner;
 use crate::producer::{Producer, ProducerBuilder};
 use crate::record::Receipt;
 use crate::record::level::AckLevel;
+use crate::telemetry::{ClientSpan, Ending};
 use crate::timeouts::throttling::within_unthrottled;
 
 /// A message is sent to at most this many topics of the same name, each created after the previous
@@ -109,7 +110,14 @@ impl Publish {
         self
     }
 
-    async fn publish(self) -> Result<Receipt> {
+    async fn publish(mut self) -> Result<Receipt> {
+        let mut span = ClientSpan::send(&self.topic, &mut self.message, &self.owner.core().clock);
+        let published = self.send_in_time().await;
+        span.end(Ending::of(&published));
+        published
+    }
+
+    async fn send_in_time(&self) -> Result<Receipt> {
         let default = self.owner.core().options.producer.delivery_timeout;
         let chosen = self.timeout.or(default);
         let timeout = chosen.unwrap_or(ProducerOptions::DELIVERY_TIMEOUT);

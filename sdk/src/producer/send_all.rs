@@ -10,9 +10,10 @@ use futures_core::Stream;
 use crate::error::Result;
 use crate::message::Message;
 use crate::producer::batcher::PushOptions;
-use crate::producer::shared::push_error;
-use crate::producer::{Delivery, Producer};
+use crate::producer::delivery::end_with_result;
+use crate::producer::{Delivery, Producer, delivery};
 use crate::record::Receipt;
+use crate::telemetry::ClientSpan;
 
 /// The result of [`Producer::send_all`]: every message has a receipt.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +41,7 @@ struct BatchRun {
 struct TakenMessage<'a> {
     producer: &'a Producer,
     waiting: Option<&'a Message>,
+    span: ClientSpan,
 }
 
 impl Drop for TakenMessage<'_> {
@@ -52,12 +54,15 @@ impl Drop for TakenMessage<'_> {
             overdraft: true,
             ..self.producer.push_options(shared.timeout)
         };
-        match shared.accept_message(message, options) {
+        let sent = delivery(shared.accept_message(message, options));
+        end_with_result(std::mem::take(&mut self.span), sent.as_ref());
+
+        match sent {
             Ok(_) => {
                 let cost = message.with_ref(|message| message.cost());
                 shared.overdraft.fetch_max(cost, Ordering::Relaxed);
             }
-            Err(refused) => drop(shared.record_refusal(options.caller, 1, &push_error(refused))),
+            Err(error) => drop(shared.record_refusal(options.caller, 1, &error)),
         }
     }
 }
@@ -87,13 +92,15 @@ impl Producer {
         let mut runs: VecDeque<BatchRun> = VecDeque::new();
         let mut report = BatchReceipt::default();
         while let Some(message) = poll_fn(|cx| messages.as_mut().poll_next(cx)).await {
-            let message: Message = message.into();
+            let mut message: Message = message.into();
             let mut taken = TakenMessage {
                 producer: &producer,
+                span: shared.trace(&mut message),
                 waiting: Some(&message),
             };
             let sent = producer.send_within(&message, shared.timeout).await;
             taken.waiting.take();
+            end_with_result(std::mem::take(&mut taken.span), sent.as_ref());
             let delivery = sent.map_err(|error| error.in_topic(&shared.topic))?;
             match runs.back_mut() {
                 Some(run) if run.first.is_in_batch_of(&delivery) => {

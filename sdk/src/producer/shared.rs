@@ -24,6 +24,7 @@ use crate::producer::sender;
 use crate::producer::sender::SenderGuard;
 use crate::producer::warnings::{MessageWarnings, header_time};
 use crate::runtime::weak_list::WeakList;
+use crate::telemetry::ClientSpan;
 use crate::topology::Topology;
 
 /// The maximum number of partitions of a topic.
@@ -148,6 +149,12 @@ impl Shared {
         } else {
             Err(self.message_limit.refusal(&self.topic, cost))
         }
+    }
+
+    /// Starts the span of a send, and adds its context to the message.
+    #[inline]
+    pub(super) fn trace(&self, message: &mut Message) -> ClientSpan {
+        ClientSpan::send(&self.topic, message, &self.context.core.clock)
     }
 
     /// Puts a message into the batch of its partition, with its precondition.

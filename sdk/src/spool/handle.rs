@@ -26,6 +26,7 @@ use crate::spool::shared::SpoolShared;
 use crate::spool::store::SpoolStore;
 use crate::spool::writer::{CALLS_MAX, SendCall};
 use crate::spool::{closing, writer};
+use crate::telemetry::{ClientSpan, Ending};
 
 /// A directory that accepts messages for one topic without a broker, and forwards each exactly
 /// once, in order within its partition.
@@ -188,6 +189,7 @@ impl Spool {
         SpoolMessages {
             spool: self,
             bodies: FrameBuilder::default(),
+            spans: Vec::new(),
             now_us: shared.core.clock.wall_micros(),
             full_timeout: shared.options.full_timeout,
         }
@@ -231,7 +233,6 @@ impl Spool {
     /// was opened or this error was last returned. Each clone that exists by then returns it.
     pub async fn drain(&self, timeout: Duration) -> Result<()> {
         let shared = &self.inner.shared;
-        let _pending = shared.core.pool.begin_request();
         shared.ledger.send_if_modified(|ledger| {
             let before = ledger.check;
             ledger.request_check(PositionCheck::Wanted);
@@ -399,6 +400,7 @@ impl Spool {
 pub struct SpoolMessages<'a> {
     spool: &'a Spool,
     bodies: FrameBuilder,
+    spans: Vec<ClientSpan>,
     now_us: u64,
     full_timeout: Duration,
 }
@@ -410,6 +412,19 @@ impl SpoolMessages<'_> {
     /// The message is invalid, or the messages would take more than half of `spool.bytes_max`, or
     /// more than 64 MiB.
     pub fn push(&mut self, message: &MessageRef<'_>) -> Result<()> {
+        let shared = &self.spool.inner.shared;
+        let (mut span, context) = ClientSpan::send_ref(&shared.topic, message, &shared.core.clock);
+
+        let added = context.apply(message, |message| self.add(message));
+        match &added {
+            Ok(()) if span.is_open() => self.spans.push(span),
+            Ok(()) => {}
+            Err(error) => span.end(Ending::Failed(error)),
+        }
+        added
+    }
+
+    fn add(&mut self, message: &MessageRef<'_>) -> Result<()> {
         let limit = self.spool.inner.shared.options.call_bytes_max();
         if self.bodies.len() + (message.cost() + PREFIX_LEN) as u64 > limit {
             let text = format!(
@@ -433,9 +448,7 @@ impl SpoolMessages<'_> {
     /// # Errors
     /// As for [`Spool::send`].
     pub async fn send(self) -> Result<Range<u64>> {
-        self.spool
-            .submit(self.bodies.finish(), self.full_timeout)
-            .await
+        self.into_send().await
     }
 
     /// As [`send`](Self::send), but the future does not borrow the spool. For the C library.
@@ -443,6 +456,14 @@ impl SpoolMessages<'_> {
     pub fn into_send(self) -> impl Future<Output = Result<Range<u64>>> + Send + use<> {
         let (spool, bodies) = (self.spool.clone(), self.bodies.finish());
         let timeout = self.full_timeout;
-        async move { spool.submit(bodies, timeout).await }
+        let spans = self.spans;
+
+        async move {
+            let sent = spool.submit(bodies, timeout).await;
+            for mut span in spans {
+                span.end(sent.as_ref().map_or_else(Ending::Failed, |_| Ending::Done));
+            }
+            sent
+        }
     }
 }
