@@ -31,6 +31,9 @@
 #define QUORATE_MESSAGE_INIT \
   { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0, 0, 0 }
 
+/** Initializes the argument of `quorate_client_stats`. */
+#define QUORATE_STATS_INIT { sizeof(quorate_stats_t), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
+
 
 /** The request did not take effect and will not. */
 #define QUORATE_OUTCOME_NOT_APPLIED 0
@@ -264,6 +267,32 @@ typedef struct quorate_delivery_t {
   /** Always 0. */
   uint8_t reserved[5];
 } quorate_delivery_t;
+
+/** The counters of a client since its start. Initialize it with `QUORATE_STATS_INIT`. */
+typedef struct quorate_stats_t {
+  /** `sizeof(quorate_stats_t)`. Later versions add fields at the end. */
+  size_t struct_size;
+  /** Messages sent to brokers. A repeated message counts once. */
+  uint64_t messages_sent;
+  /** Batches sent to brokers. A repeated batch counts once. */
+  uint64_t batches_sent;
+  /** How often batches were sent again. */
+  uint64_t batches_resent;
+  /** Messages with a receipt. */
+  uint64_t messages_acked;
+  /** Receipts of messages that the topic had already. */
+  uint64_t duplicates;
+  /** Messages that failed. */
+  uint64_t messages_failed;
+  /** Bytes of batches that were sent. */
+  uint64_t bytes_sent;
+  /** Records that subscriptions have received. */
+  uint64_t records_received;
+  /** Bytes of batches that subscriptions have received. */
+  uint64_t bytes_received;
+  /** Bytes of messages that are accepted and not yet answered. Only this value can fall. */
+  uint64_t in_flight_bytes;
+} quorate_stats_t;
 
 /** One record. Its pointers are valid until `quorate_batch_free`. */
 typedef struct quorate_record_t {
@@ -663,7 +692,8 @@ quorate_status_t quorate_config_load(struct quorate_config_t *config, const char
  * `config` is NULL, the options come from the current context and the environment, as with
  * `quorate_config_load(config, NULL)`; otherwise only from `config`.
  * Waits until a broker has accepted the client. With `timeout_ms` -1, `client.connect_timeout_ms`
- * is the limit. With "client.connect" = "lazy", it only checks that a server is named and that the
+ * limits the silence of each server, and a broker that says it is busy gets about six times
+ * that limit. With "client.connect" = "lazy", it only checks that a server is named and that the
  * identity is usable, and `timeout_ms` may be 0; the client connects in the background. Call it
  * from any thread, but not from a callback.
  *
@@ -878,6 +908,19 @@ quorate_status_t quorate_ping(struct quorate_client_t *client, int32_t timeout_m
  * `state` is NULL or points to memory for a number.
  */
 quorate_status_t quorate_client_state(struct quorate_client_t *client, int32_t *state);
+
+/**
+ * Returns the client's counters in `*stats`. Fields that are newer than this library keep their
+ * values. Does not block. Call it from any thread.
+ *
+ * Errors, with `*stats` unchanged: `QUORATE_E_ABI_MISMATCH`: `struct_size` is not set.
+ * `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `stats` is NULL or points to a structure of `struct_size` bytes.
+ */
+quorate_status_t quorate_client_stats(struct quorate_client_t *client,
+                                      struct quorate_stats_t *stats);
 
 /**
  * Opens a producer for a topic. Free it with `quorate_producer_close`. If `config` is NULL, the

@@ -892,6 +892,12 @@ class client {
     detail::check(quorate_client_state(handle_.get(), &state));
     return state;
   }
+  // The counters since the client's start. Does not wait.
+  quorate_stats_t stats() const {
+    quorate_stats_t stats = QUORATE_STATS_INIT;
+    detail::check(quorate_client_stats(handle_.get(), &stats));
+    return stats;
+  }
   // Returns the next background event of the client, as JSON.
   std::string next_event(milliseconds timeout = for_ever) {
     char *json = nullptr;

@@ -287,3 +287,31 @@ pub struct quorate_close_report_t {
     /// report has returned. They may have been stored.
     pub abandoned: u64,
 }
+
+/// The counters of a client since its start. Initialize it with `QUORATE_STATS_INIT`.
+#[repr(C)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct quorate_stats_t {
+    /// `sizeof(quorate_stats_t)`. Later versions add fields at the end.
+    pub struct_size: usize,
+    /// Messages sent to brokers. A repeated message counts once.
+    pub messages_sent: u64,
+    /// Batches sent to brokers. A repeated batch counts once.
+    pub batches_sent: u64,
+    /// How often batches were sent again.
+    pub batches_resent: u64,
+    /// Messages with a receipt.
+    pub messages_acked: u64,
+    /// Receipts of messages that the topic had already.
+    pub duplicates: u64,
+    /// Messages that failed.
+    pub messages_failed: u64,
+    /// Bytes of batches that were sent.
+    pub bytes_sent: u64,
+    /// Records that subscriptions have received.
+    pub records_received: u64,
+    /// Bytes of batches that subscriptions have received.
+    pub bytes_received: u64,
+    /// Bytes of messages that are accepted and not yet answered. Only this value can fall.
+    pub in_flight_bytes: u64,
+}

@@ -132,7 +132,8 @@ pub(crate) fn write_close_report(
 /// `config` is NULL, the options come from the current context and the environment, as with
 /// `quorate_config_load(config, NULL)`; otherwise only from `config`.
 /// Waits until a broker has accepted the client. With `timeout_ms` -1, `client.connect_timeout_ms`
-/// is the limit. With "client.connect" = "lazy", it only checks that a server is named and that the
+/// limits the silence of each server, and a broker that says it is busy gets about six times
+/// that limit. With "client.connect" = "lazy", it only checks that a server is named and that the
 /// identity is usable, and `timeout_ms` may be 0; the client connects in the background. Call it
 /// from any thread, but not from a callback.
 ///

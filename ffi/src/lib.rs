@@ -47,6 +47,7 @@ pub mod producer;
 pub mod requester;
 pub mod settings;
 pub mod spool;
+pub mod stats;
 pub mod status;
 pub mod strings;
 pub mod table;

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 # The values of these change with the version, or with a field that a message gains.
-CHANGING = re.compile(r"QUORATE_VERSION_\w+|QUORATE_MESSAGE_INIT")
+CHANGING = re.compile(r"QUORATE_VERSION_\w+|QUORATE_MESSAGE_INIT|QUORATE_STATS_INIT")
 STRUCT = re.compile(r"typedef struct (\w+) \{(.*?)\} \w+;")
 
 

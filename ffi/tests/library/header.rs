@@ -19,6 +19,7 @@ const SOURCES: &[&str] = &[
     "completions.rs",
     "events.rs",
     "health.rs",
+    "stats.rs",
     "producer.rs",
     "caller.rs",
     "message_id.rs",

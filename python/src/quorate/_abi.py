@@ -189,6 +189,27 @@ class Delivery(ctypes.Structure):
 DELIVERY_FORMAT = "=QQqQiIBBB5x"
 
 
+class Stats(ctypes.Structure):
+    """`quorate_stats_t`"""
+
+    _fields_ = [
+        ("struct_size", c_size_t),
+        ("messages_sent", c_uint64),
+        ("batches_sent", c_uint64),
+        ("batches_resent", c_uint64),
+        ("messages_acked", c_uint64),
+        ("duplicates", c_uint64),
+        ("messages_failed", c_uint64),
+        ("bytes_sent", c_uint64),
+        ("records_received", c_uint64),
+        ("bytes_received", c_uint64),
+        ("in_flight_bytes", c_uint64),
+    ]
+
+
+STATS_FORMAT = "=QQQQQQQQQQQ"
+
+
 class Record(ctypes.Structure):
     """`quorate_record_t`"""
 
@@ -256,6 +277,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_result_id_at": (c_int32, [c_void_p, c_size_t, c_uint32, c_void_p]),
     "quorate_batch_topic_id_at": (c_int32, [c_void_p, c_size_t, c_void_p]),
     "quorate_client_state": (c_int32, [c_void_p, c_void_p]),
+    "quorate_client_stats": (c_int32, [c_void_p, c_void_p]),
     "quorate_close": (c_int32, [c_void_p, c_int32, c_void_p]),
     "quorate_cluster_status": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_completions_cancel": (c_int32, [c_void_p, c_uint64]),

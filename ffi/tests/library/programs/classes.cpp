@@ -201,6 +201,7 @@ int main() {
   client.ping();
   CHECK(client.state() == QUORATE_STATE_CONNECTED);
   resume_and_repeat(client);
+  CHECK(client.stats().messages_acked > 0 && client.stats().records_received > 0);
   run_in_threads(client);
   answer_by_hand(client);
   look_up(client);

@@ -1,4 +1,4 @@
-/* What a service needs: opening without a cluster, a health check, and an identity in memory. */
+/* What a service needs: opening without a cluster, health, counters, and an identity in memory. */
 #define _POSIX_C_SOURCE 200809L
 #include <arpa/inet.h>
 #include <sys/socket.h>
@@ -25,6 +25,31 @@ static void set_silent_server(quorate_config_t *config) {
   CHECK(getsockname(silent, (struct sockaddr *)&address, &length) == 0);
   snprintf(server, sizeof server, "127.0.0.1:%d", ntohs(address.sin_port));
   OK(quorate_config_set(config, "client.servers", server));
+}
+
+static void count_messages(quorate_client_t *client) {
+  const quorate_message_t message = text("order");
+  quorate_delivery_t report;
+  /* As a program sees it that was compiled with a later header. */
+  struct {
+    quorate_stats_t stats;
+    uint64_t added;
+  } later = {QUORATE_STATS_INIT, 7};
+  quorate_stats_t stats = QUORATE_STATS_INIT;
+
+  OK(quorate_topic_create(client, "counted", NULL, -1));
+  OK(quorate_publish(client, "counted", &message, -1, &report));
+  OK(quorate_client_stats(client, &stats));
+  CHECK(stats.messages_sent == 1 && stats.batches_sent == 1 && stats.messages_acked == 1);
+  CHECK(stats.bytes_sent > 5 && stats.messages_failed == 0 && stats.records_received == 0);
+
+  later.stats.struct_size = sizeof later;
+  OK(quorate_client_stats(client, &later.stats));
+  CHECK(later.stats.messages_acked == 1 && later.added == 7);
+
+  IS(quorate_client_stats(client, NULL), QUORATE_E_INVALID_ARGUMENT);
+  stats.struct_size--;
+  IS(quorate_client_stats(client, &stats), QUORATE_E_ABI_MISMATCH);
 }
 
 int main(void) {
@@ -55,6 +80,7 @@ int main(void) {
   OK(quorate_client_state(client, &state));
   CHECK(state == QUORATE_STATE_CONNECTED);
   IS(quorate_client_state(client, NULL), QUORATE_E_INVALID_ARGUMENT);
+  count_messages(client);
   OK(quorate_close(client, -1, NULL));
   IS(quorate_client_state(client, &state), QUORATE_E_CLOSED);
 

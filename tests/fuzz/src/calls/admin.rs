@@ -3,12 +3,13 @@
 use std::ffi::c_char;
 use std::ptr::null_mut;
 
-use library::abi::{quorate_client_t, quorate_status_t};
+use library::abi::{quorate_client_t, quorate_stats_t, quorate_status_t};
 use library::admin::{
     quorate_cluster_status, quorate_topic_alter, quorate_topic_create, quorate_topic_delete,
     quorate_topic_delete_records, quorate_topic_describe, quorate_topic_list,
 };
 use library::health::{quorate_client_state, quorate_ping};
+use library::stats::quorate_client_stats;
 use library::strings::quorate_string_free;
 
 use crate::answers::{is_ok, text};
@@ -63,6 +64,13 @@ fn health(given: &mut Given<'_>) {
     // SAFETY: `state` is writable.
     let is_open = is_ok(unsafe { quorate_client_state(client, &raw mut state) });
     assert_eq!(is_open, state > 0);
+
+    let mut stats = quorate_stats_t {
+        struct_size: size_of::<quorate_stats_t>(),
+        ..quorate_stats_t::default()
+    };
+    // SAFETY: `stats` is writable, and has its size.
+    is_ok(unsafe { quorate_client_stats(client, &raw mut stats) });
 }
 
 fn topic_list(given: &mut Given<'_>) {
