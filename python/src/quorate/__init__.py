@@ -40,6 +40,7 @@ from quorate._requester import Requester
 from quorate._spool import Spool
 from quorate._subscription import Page, Read, Subscription
 from quorate._table import Table
+from quorate._telemetry import enable_opentelemetry
 
 __version__ = version()
 
@@ -83,5 +84,6 @@ __all__ = [
     "UnknownGroupError",
     "UnknownTopicError",
     "blocking",
+    "enable_opentelemetry",
     "message_id",
 ]

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal
 
-from quorate import _abi, _arguments, _log, _options
+from quorate import _abi, _arguments, _log, _options, _telemetry
 from quorate._admin import Admin, Json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
@@ -153,20 +153,25 @@ class Client(BaseClient):
         times = timestamp, expires_at, delay, deliver_at
         columns = Columns.empty()
         columns.add(encode(Message(value, key, headers, id, partition, *times)))
-        message = Packed(columns)
-        await self._ensure_open()
-        report = _abi.Delivery()
-        out = ctypes.byref(report)
-        await Call(function, self._check(), name, message.address(0), *condition, -1, out)
-        return receipt(
-            topic,
-            report.partition,
-            report.offset,
-            report.term,
-            report.timestamp_us,
-            report.level,
-            report.flags,
-        )
+
+        with _telemetry.sending(topic, columns) as spans:
+            message = Packed(columns)
+            await self._ensure_open()
+            report = _abi.Delivery()
+            out = ctypes.byref(report)
+            await Call(function, self._check(), name, message.address(0), *condition, -1, out)
+            stored = receipt(
+                topic,
+                report.partition,
+                report.offset,
+                report.term,
+                report.timestamp_us,
+                report.level,
+                report.flags,
+            )
+            for span in spans:
+                span.set_place(stored)
+        return stored
 
     def requester(self, reply_topic: str) -> Requester:
         """Sends requests whose replies come through a topic: `await client.requester("replies")`.

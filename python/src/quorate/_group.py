@@ -258,6 +258,7 @@ class Group(ClientResource):
         ending = asyncio.Event()
         caller = current_caller(Group.run.__code__)
 
+        @_handlers.traced
         async def handle(record: GroupRecord) -> None:
             try:
                 with _handlers.ForkBoundary():

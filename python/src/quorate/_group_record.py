@@ -6,15 +6,18 @@ import ctypes
 import math
 import sys
 from contextlib import suppress
-from typing import Any, Callable, Literal, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Literal, NamedTuple, Protocol, TypeVar
 from uuid import UUID
 
-from quorate import _abi, _arguments, _errors
+from quorate import _abi, _arguments, _errors, _telemetry
 from quorate._arguments import Duration
 from quorate._caller import current_caller, set_caller
 from quorate._calls import Call
 from quorate._library import quick
 from quorate._records import Record, Texts, decode, decode_one
+
+if TYPE_CHECKING:
+    from quorate._opentelemetry import Attempt
 
 R = TypeVar("R", bound="GroupRecord")
 
@@ -217,6 +220,9 @@ class GroupRecord(Record):
     _index: int
     _is_acking = False
     _has_copies = False
+    _span: Attempt | None = None
+    # Whether `with record:` has started the span, and not `run`.
+    _is_span_of_block = False
 
     def result_id(self, number: int = 0) -> UUID:
         """An id made from this record, its group and a number: the same in every delivery.
@@ -256,6 +262,7 @@ class GroupRecord(Record):
         queue. `why` is the reason, which a dead letter carries. Returns as `ack` does.
         """
         delay_ms = -1 if delay is None else math.ceil(_arguments.seconds(delay, "delay") * 1000)
+        self._fail_span("nack", "" if why is None else why)
         if why is None:
             return self._open().answer(self._index, quick.quorate_batch_nack_at, delay_ms)
         return self._open().fail(self._index, why, delay_ms)
@@ -265,6 +272,7 @@ class GroupRecord(Record):
 
         `why` is the reason, which a dead letter carries. Returns as `ack` does.
         """
+        self._fail_span("reject", why)
         return self._open().answer(self._index, quick.quorate_batch_reject_at, _reason(why))
 
     def extend(self) -> bool:
@@ -306,28 +314,56 @@ class GroupRecord(Record):
         return bool(quick.quorate_batch_is_owned_at(self._batch.handle, self._index))
 
     def __enter__(self: R) -> R:
+        if _telemetry.recorder is not None and self._span is None:
+            self._start_span()
+            self._is_span_of_block = True
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool | None:
-        if self.is_answered:
-            return isinstance(error, Reject)
+        try:
+            if self.is_answered:
+                return isinstance(error, Reject)
 
-        if error is None:
-            self.ack()
-        elif isinstance(error, Reject):
+            if error is None:
+                self.ack()
+            else:
+                self._answer_error(error)
+            return isinstance(error, Reject)
+        finally:
+            if self._is_span_of_block:
+                self._end_span()
+
+    def _answer_error(self, error: BaseException) -> None:
+        if isinstance(error, Reject):
             self.reject(str(error))
-        else:
-            # These would hide the program's exception, and need no answer from here.
-            with suppress(_errors.ClosedError, _errors.ForkedError):
-                if is_failure(error):
-                    vars(error)[_COUNTED] = True
-                    self.nack(why=error)
-                else:
-                    self._requeue()
-        return isinstance(error, Reject)
+            return
+
+        # These would hide the program's exception, and need no answer from here.
+        with suppress(_errors.ClosedError, _errors.ForkedError):
+            if is_failure(error):
+                vars(error)[_COUNTED] = True
+                self.nack(why=error)
+            else:
+                self._requeue()
+
+    def _start_span(self) -> None:
+        assert _telemetry.recorder is not None
+        self._span = _telemetry.recorder.start_process(self._batch.group.name, self)
+
+    def _fail_span(self, kind: str, why: str | BaseException) -> None:
+        """Precedes the answer, because only the first one counts."""
+        if (span := self._span) is not None and not self.is_answered:
+            span.fail(kind, _reason(why).decode(), why)
+
+    def _end_span(self) -> None:
+        self._fail_span("cancelled", "")
+        span, self._span = self._span, None
+        if span is not None:
+            span.leave()
 
     def _requeue(self) -> None:
         """Gives the record back without counting an attempt."""
+        self._fail_span("cancelled", "")
         # Closing the group has done the same.
         with suppress(_errors.ClosedError):
             self._open().answer(self._index, quick.quorate_batch_requeue_at)

@@ -8,14 +8,14 @@ import os
 import sys
 import traceback
 import types
-from collections.abc import Coroutine, Generator
+from collections.abc import Awaitable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
 from typing import Any, Callable
 
-from quorate import _arguments
-from quorate._group_record import GroupRecord, Reject
+from quorate import _arguments, _telemetry
+from quorate._group_record import GroupRecord, R, Reject
 from quorate._log import logger
 
 # The modules and classes of work that goes on elsewhere, and how to ask whether it has ended.
@@ -88,6 +88,32 @@ async def awaited(result: object) -> object:
 def waited(result: object) -> object:
     """As `awaited`, for the blocking client."""
     return result.result() if isinstance(result, Future) else result
+
+
+def traced(handle: Callable[[R], Awaitable[None]]) -> Callable[[R], Awaitable[None]]:
+    """Runs each call in the span of its record, if telemetry is on."""
+
+    async def in_span(record: R) -> None:
+        record._start_span()
+        try:
+            await handle(record)
+        finally:
+            record._end_span()
+
+    return handle if _telemetry.recorder is None else in_span
+
+
+def traced_blocking(handle: Callable[[R], None]) -> Callable[[R], None]:
+    """As `traced`, for the blocking client."""
+
+    def in_span(record: R) -> None:
+        record._start_span()
+        try:
+            handle(record)
+        finally:
+            record._end_span()
+
+    return handle if _telemetry.recorder is None else in_span
 
 
 @types.coroutine

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Callable
 
-from quorate import _abi, _arguments, _errors
+from quorate import _abi, _arguments, _errors, _telemetry
 from quorate._message import Columns, Data, Encoded, Message, encode
 from quorate._send_batch import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, BulkSend, Chunk
 from quorate._watcher import watcher
@@ -29,6 +29,9 @@ class MessageSource:
         self._lock = threading.RLock()
         self._is_filling = False
         self.batches: list[BulkSend] = []
+        # The spans of the messages may start in another thread.
+        recorder = _telemetry.recorder
+        self.trace_context = None if recorder is None else recorder.current_context()
 
     def fill(self) -> bool:
         """Takes messages for one call of the library. Returns False at the end of the iterable."""

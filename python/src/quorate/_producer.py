@@ -18,7 +18,7 @@ from datetime import datetime
 from time import monotonic
 from typing import Callable, Literal, NamedTuple, overload
 
-from quorate import _abi, _arguments, _errors, _options
+from quorate import _abi, _arguments, _errors, _options, _telemetry
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._caller import current_caller, numbering, set_caller
@@ -172,6 +172,9 @@ class Producer(ClientResource):
             if (task := asyncio.current_task(loop)) is not singles.latest_task:
                 singles.latest_task = task
                 singles.callers.append((singles.count, current_caller()))
+            if _telemetry.recorder is not None:
+                message, span = _telemetry.recorder.start_send(self.topic, message)
+                singles.spans[singles.count] = span
             future: asyncio.Future[Receipt] = loop.create_future()
             if singles.add(message, future) == MESSAGES_MAX:
                 self._submit()
@@ -255,6 +258,8 @@ class Producer(ClientResource):
         self._refuse_if_full()
         caller = current_caller(Producer.publish_atomic.__code__)
         batch = AtomicSend(asyncio.get_running_loop(), chunk, caller, end)
+        if (recorder := _telemetry.recorder) is not None:
+            batch.spans.update(enumerate(recorder.start_sends(self.topic, chunk.messages)))
         self._enqueue(batch)
         self._submit()
         try:
@@ -280,6 +285,9 @@ class Producer(ClientResource):
         assert self._loop is not None
         if (chunk := source.take()) is not None:
             source.batches.append(BulkSend(self._loop, chunk, caller))
+            if (recorder := _telemetry.recorder) is not None:
+                spans = recorder.start_sends(self.topic, chunk.messages, source.trace_context)
+                source.batches[-1].spans.update(enumerate(spans))
             self._enqueue(source.batches[-1])
 
     def _detach(self, batches: Iterable[BulkSend]) -> None:
@@ -302,6 +310,10 @@ class Producer(ClientResource):
         Call it between messages when sending more than memory should hold.
         """
         self._refuse_if_inherited()
+        if self._retry is None and len(self._queue) > 1:
+            # The watcher's thread may have found the buffers full, and it sets no timer.
+            self._submit()
+
         if self._retry is not None:
             await self._wait_for_space()
         elif self._since_pause >= MESSAGES_MAX:

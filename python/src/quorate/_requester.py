@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ctypes
 
-from quorate import _abi, _arguments, _errors
+from quorate import _abi, _arguments, _errors, _telemetry
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call
@@ -56,10 +56,12 @@ class Requester(ClientResource):
         limit = -1 if timeout is None else _arguments.milliseconds(timeout, "timeout")
         columns = Columns.empty()
         columns.add(encode(Message(value, key, headers, id)))
-        message, batch = Packed(columns), ctypes.c_void_p()
-        await self._ensure_open()
-        arguments = name, message.address(0), limit, ctypes.byref(batch)
-        await Call(quick.quorate_request, self._check(), *arguments)
+
+        with _telemetry.sending(topic, columns):
+            message, batch = Packed(columns), ctypes.c_void_p()
+            await self._ensure_open()
+            arguments = name, message.address(0), limit, ctypes.byref(batch)
+            await Call(quick.quorate_request, self._check(), *arguments)
         return take_records(batch)[0]
 
     async def close(self) -> None:

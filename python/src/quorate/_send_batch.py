@@ -6,7 +6,7 @@ import asyncio
 import ctypes
 import struct
 from collections import deque
-from typing import Callable, NamedTuple, Union
+from typing import TYPE_CHECKING, Callable, NamedTuple, Union
 
 from quorate import _abi
 from quorate._calls import Call
@@ -14,6 +14,9 @@ from quorate._errors import Error
 from quorate._library import quick
 from quorate._message import Columns, Encoded, Packed
 from quorate._records import Receipt, receipt
+
+if TYPE_CHECKING:
+    from quorate._opentelemetry import Span
 
 Result = Union[Receipt, Error]
 
@@ -46,6 +49,7 @@ class SendBatch:
         "bytes",
         "callers",
         "done",
+        "spans",
         "unsettled",
     )
 
@@ -61,6 +65,8 @@ class SendBatch:
         self.callers: deque[tuple[int, int]] = deque()
         # Set when all have a result.
         self.done: asyncio.Future[None] = loop.create_future()
+        # The spans of messages without a result, by their index.
+        self.spans: dict[int, Span] = {}
 
     @property
     def count(self) -> int:
@@ -97,6 +103,11 @@ class SendBatch:
 
     def settle(self, index: int, results: list[Result]) -> None:
         """Stores the results of consecutive messages."""
+        if self.spans:
+            for at, result in enumerate(results, index):
+                if span := self.spans.pop(at, None):
+                    span.end(result)
+
         self._settle(index, results)
         self.unsettled -= len(results)
         if self.unsettled == 0 and not self.done.done():
@@ -111,6 +122,9 @@ class SendBatch:
         for index in self._without_result():
             self.settle(index, [error(index < self.accepted)])
         # Messages whose futures were cancelled are still counted.
+        while self.spans:
+            index, span = self.spans.popitem()
+            span.end(error(index < self.accepted))
         self.unsettled = 0
         self.settle(0, [])
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
-from quorate import _abi, _arguments, _errors, _log, _options
+from quorate import _abi, _arguments, _errors, _log, _options, _telemetry
 from quorate._admin import Json, take_json
 from quorate._arguments import Duration
 from quorate._calls import Call, close_in_background
@@ -154,7 +154,11 @@ class Spool(Resource):
         columns = Columns.empty()
         for message in messages:
             columns.add(encode(message if isinstance(message, Message) else Message(message)))
-        packed = Packed(columns)
+
+        with _telemetry.sending(self.topic, columns):
+            return await self._write(Packed(columns), limit)
+
+    async def _write(self, packed: Packed, limit: float | None) -> range:
         await self._ensure_open()
         first = ctypes.c_uint64()
         arguments = packed.address(0), packed.count, _timeout_ms(limit), ctypes.byref(first)

@@ -527,6 +527,7 @@ class Group(_Resource):
         caller = current_caller()
         context = copy_context()
 
+        @_handlers.traced_blocking
         def handle(record: GroupRecord) -> None:
             record._portal = self._portal
             try:

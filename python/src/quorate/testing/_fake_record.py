@@ -88,6 +88,9 @@ class FakeRecord(GroupRecord):
     def is_owned(self) -> bool:
         return self.answer is None
 
+    def _start_span(self) -> None:
+        """No group has delivered the record."""
+
     def _requeue(self) -> None:
         """An interrupt leaves the record without an answer."""
 
