@@ -89,6 +89,10 @@ impl Storage for TimedStorage {
         self.inner.sync_dir(path)
     }
 
+    fn inode(&self, path: &Path) -> Option<(u64, u64)> {
+        self.inner.inode(path)
+    }
+
     fn created(&self, path: &Path) -> Option<u64> {
         self.inner.created(path)
     }
@@ -159,6 +163,10 @@ impl File for TimedFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.inner.set_len(len)
+    }
+
+    fn is_linked(&self) -> bool {
+        self.inner.is_linked()
     }
 
     fn differs_from(&self, path: &Path) -> bool {

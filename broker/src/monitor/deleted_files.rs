@@ -37,7 +37,7 @@ impl DeletedFileWatch {
         }
     }
 
-    /// The text of the alarm, while a file is not restored.
+    /// The text of the alarm, while a file is not restored or a directory has moved.
     pub(super) fn alarm(&self) -> Option<String> {
         self.alarm.clone()
     }
@@ -53,9 +53,15 @@ impl DeletedFileWatch {
         self.running = is_due.then(|| self.begin(|volume| volume.check_next(DIRS_PER_CHECK)));
     }
 
-    /// Restores all files before the logs are closed. Returns one whose bytes are lost then.
+    /// Restores all files before the logs are closed. Returns a path at which the next start would
+    /// not find what was written.
     pub(crate) async fn restore_all(&self) -> Option<Poison> {
         let found = self.begin(RestoringStorage::check_all).await.ok()?;
+        if let Some(path) = found.moved {
+            let error = "the directory was moved, unmounted or deleted".to_owned();
+            return Some(Poison { path, error });
+        }
+
         let (path, why) = found.unrestored?;
         let error = format!("the file was deleted, and could not be restored: {why}");
         Some(Poison { path, error })
@@ -80,12 +86,21 @@ impl DeletedFileWatch {
             self.volume
                 .report_unreadable(&path, &io::ErrorKind::NotFound.into());
         }
-        self.alarm = found.unrestored.map(|(path, why)| {
+
+        let moved = found.moved.map(|dir| {
+            format!(
+                "{} was moved, unmounted or deleted, so writes wait: put it back, or restart this \
+                 broker with the new path",
+                dir.display()
+            )
+        });
+        let unrestored = found.unrestored.map(|(path, why)| {
             format!(
                 "another program has deleted {}, which cannot be restored yet ({why}): do not \
                  stop this broker; free space or repair the disk",
                 path.display()
             )
         });
+        self.alarm = moved.or(unrestored);
     }
 }

@@ -159,6 +159,11 @@ impl Storage for DiskStorage {
             .sync_all()
     }
 
+    fn inode(&self, path: &Path) -> Option<(u64, u64)> {
+        let found = fs::metadata(path).ok()?;
+        Some((found.dev(), found.ino()))
+    }
+
     fn created(&self, path: &Path) -> Option<u64> {
         let created = fs::metadata(path).ok()?.created().ok()?;
         let since = created.duration_since(UNIX_EPOCH).ok()?;
@@ -289,6 +294,10 @@ impl File for DiskFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
+    }
+
+    fn is_linked(&self) -> bool {
+        self.file.metadata().is_ok_and(|open| open.nlink() > 0)
     }
 
     fn differs_from(&self, path: &Path) -> bool {

@@ -168,6 +168,13 @@ pub trait Storage: Debug + Send + Sync {
     /// not record it. A copy of a file has another time.
     fn created(&self, path: &Path) -> Option<u64>;
 
+    /// The device and inode that a path leads to; `None` if it is missing, or the volume cannot
+    /// tell.
+    #[doc(hidden)]
+    fn inode(&self, _path: &Path) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Takes an exclusive lock on a file, creating the file if needed. The lock is held until the
     /// guard is dropped or the process ends.
     ///
@@ -307,6 +314,12 @@ pub trait File: Debug + Send + Sync {
     /// volume cannot tell.
     #[doc(hidden)]
     fn differs_from(&self, _path: &Path) -> bool {
+        false
+    }
+
+    /// Whether the file is known to have a name in some directory.
+    #[doc(hidden)]
+    fn is_linked(&self) -> bool {
         false
     }
 

@@ -41,11 +41,11 @@ impl Staged {
         let temporary = PathBuf::from(name);
         if storage
             .exists(&temporary)
-            .map_err(|error| Fault::fatal(&temporary, error))?
+            .map_err(|error| Fault::of(&temporary, error))?
         {
             storage
                 .remove(&temporary)
-                .map_err(|error| Fault::fatal(&temporary, error))?;
+                .map_err(|error| Fault::of(&temporary, error))?;
         }
         Ok(temporary)
     }
@@ -125,7 +125,7 @@ impl Staged {
     pub(crate) fn discard(self, storage: &dyn Storage) -> Result<(), Fault> {
         storage
             .remove(&self.temporary)
-            .map_err(|error| Fault::fatal(&self.temporary, error))
+            .map_err(|error| Fault::of(&self.temporary, error))
     }
 }
 

@@ -245,6 +245,10 @@ impl Storage for ReservedStorage {
         self.volume.sync_dir(path)
     }
 
+    fn inode(&self, path: &Path) -> Option<(u64, u64)> {
+        self.volume.inode(path)
+    }
+
     fn created(&self, path: &Path) -> Option<u64> {
         self.volume.created(path)
     }
@@ -329,6 +333,10 @@ impl File for ReservedFile {
         } else {
             self.file.set_len(len)
         }
+    }
+
+    fn is_linked(&self) -> bool {
+        self.file.is_linked()
     }
 
     fn differs_from(&self, path: &Path) -> bool {

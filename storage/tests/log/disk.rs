@@ -11,18 +11,18 @@ use quorate_storage::{
 
 use crate::fixture::*;
 
-fn volume() -> (tempfile::TempDir, Arc<dyn Storage>) {
+pub(crate) fn volume() -> (tempfile::TempDir, Arc<dyn Storage>) {
     (
         tempfile::tempdir().unwrap(),
         Arc::new(DiskStorage::with_fixed_space()),
     )
 }
 
-fn reopen(storage: &Arc<dyn Storage>, root: &Path, segment_bytes: u64) -> OpenedLog {
+pub(crate) fn reopen(storage: &Arc<dyn Storage>, root: &Path, segment_bytes: u64) -> OpenedLog {
     open_log(storage, &root.join(DIR), config(segment_bytes)).unwrap()
 }
 
-fn start(storage: &Arc<dyn Storage>, root: &Path, segment_bytes: u64) -> OpenedLog {
+pub(crate) fn start(storage: &Arc<dyn Storage>, root: &Path, segment_bytes: u64) -> OpenedLog {
     create_log(storage, &root.join(DIR), IDENTITY, &initial_checkpoint()).unwrap();
     reopen(storage, root, segment_bytes)
 }

@@ -22,6 +22,7 @@ mod ids;
 mod index;
 mod journal;
 mod model;
+mod moved;
 mod reading;
 mod recovery;
 mod reuse;

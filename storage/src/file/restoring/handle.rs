@@ -3,12 +3,13 @@
 use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
+use super::directories::Directories;
 use crate::file::File;
 
 /// Whether the next start would find what is written to a file.
@@ -30,14 +31,22 @@ pub(super) struct RestorableFile {
     pub(super) descriptor: Mutex<Arc<dyn File>>,
     /// Whether the file system has recognized the descriptor under its own name.
     has_identity: AtomicBool,
+    dir: PathBuf,
+    directories: Arc<Directories>,
 }
 
 impl RestorableFile {
-    pub(super) fn new(descriptor: Arc<dyn File>) -> Arc<Self> {
+    pub(super) fn new(
+        descriptor: Arc<dyn File>,
+        dir: &Path,
+        directories: Arc<Directories>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             state: RwLock::new(NameState::Named),
             descriptor: Mutex::new(descriptor),
             has_identity: AtomicBool::new(false),
+            dir: dir.into(),
+            directories,
         })
     }
 
@@ -71,7 +80,10 @@ impl File for RestorableFile {
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         match &*self.state.read() {
-            NameState::Named => self.current().write_vectored_at(slices, position),
+            NameState::Named => {
+                self.directories.check_writable(&self.dir)?;
+                self.current().write_vectored_at(slices, position)
+            }
             // Writers repeat a write that finds no space, and keep the file open meanwhile.
             NameState::Deleted => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
@@ -113,9 +125,14 @@ mod tests {
 
     #[test]
     fn identity_counts_only_if_it_has_matched_at_first() {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), DiskStorage::new());
+        let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(DiskStorage::new()));
+        let directories = Arc::new(Directories::new(disk.clone(), dir.path()));
         let (own, other) = (dir.path().join("own"), dir.path().join("other"));
-        let handle = RestorableFile::new(disk.open(&own, Access::CreateNew).unwrap());
+        let handle = RestorableFile::new(
+            disk.open(&own, Access::CreateNew).unwrap(),
+            dir.path(),
+            directories,
+        );
         disk.open(&other, Access::CreateNew).unwrap();
         handle.probe_identity(&own);
         assert!(!handle.differs_from(&own));

@@ -102,6 +102,17 @@ impl KnownFiles {
         files.is_some_and(|files| files.values().any(KnownFile::is_open))
     }
 
+    /// The open files of `dir`, or of the first directory below it that has any.
+    pub(super) fn first_handles_below(&self, dir: &Path) -> Vec<Arc<RestorableFile>> {
+        let later = self
+            .0
+            .range::<Path, _>((Bound::Included(dir), Bound::Unbounded));
+        let mut below = later.take_while(|(other, _)| other.starts_with(dir));
+        let in_use = below.find(|(other, _)| self.is_in_use(other));
+        let files = in_use.into_iter().flat_map(|(_, files)| files.values());
+        files.filter_map(KnownFile::oldest_handle).collect()
+    }
+
     /// The files of a directory that have a source, or those that have none.
     pub(super) fn files_in(&self, dir: &Path, has_source: bool) -> Vec<PathBuf> {
         let files = self.0.get(dir).into_iter().flatten();

@@ -5,19 +5,23 @@
 //! missing file again (`write_back`). Its users keep their handles (`handle`) and notice nothing.
 //! An open file also counts as deleted if another file has taken its name.
 //!
-//! Invariant: a name that was removed through this volume never returns.
+//! Invariants:
+//! * A name that was removed through this volume never returns.
+//! * A path is not used while one of its `directories` is known to lead elsewhere.
 
+mod directories;
 mod handle;
 mod known;
 mod write_back;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
+use self::directories::{Directories, moved_error};
 use self::handle::RestorableFile;
 use self::known::{FileRole, KnownFile, KnownFiles, dir_of};
 use self::write_back::MissingFile;
@@ -34,6 +38,8 @@ const ROOT_COPY_BYTES_MAX: usize = 64 << 10;
 /// The deleted files that are still missing after a check.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DeletedFiles {
+    /// A directory whose path leads elsewhere. Nothing in it is restored or written meanwhile.
+    pub moved: Option<PathBuf>,
     /// A file whose restoration has failed, and the error. Later checks try again.
     pub unrestored: Option<(PathBuf, String)>,
     /// Files that were deleted together with a restored one, and were not open. Reported once.
@@ -49,6 +55,7 @@ pub struct RestoringStorage {
     /// Shared while a name and its entry in `known` change, and exclusive while a file is restored.
     names: RwLock<()>,
     known: Mutex<KnownFiles>,
+    directories: Arc<Directories>,
     /// The directory after which the next check continues.
     checked_until: Mutex<Option<PathBuf>>,
     unrestored: Mutex<BTreeMap<PathBuf, String>>,
@@ -59,6 +66,7 @@ impl RestoringStorage {
     /// Watches the files below the data directory `root`.
     pub fn new(volume: Arc<dyn Storage>, root: &Path) -> Self {
         Self {
+            directories: Arc::new(Directories::new(Arc::clone(&volume), root)),
             volume,
             root: root.into(),
             names: RwLock::default(),
@@ -84,14 +92,47 @@ impl RestoringStorage {
     }
 
     fn check(&self, dirs: &[PathBuf]) -> DeletedFiles {
+        let moved = self.check_directories(dirs);
         dirs.iter().for_each(|dir| self.restore_dir(dir));
+
         let mut unrestored = self.unrestored.lock();
         unrestored.retain(|path, _| self.restorable_in(dir_of(path)).contains(path));
         let first = unrestored.first_key_value();
         DeletedFiles {
+            moved,
             unrestored: first.map(|(path, why)| (path.clone(), why.clone())),
             lost: std::mem::take(&mut self.lost.lock()),
         }
+    }
+
+    /// Stops or resumes the writes to open files. Returns a directory that has moved.
+    fn check_directories(&self, dirs: &[PathBuf]) -> Option<PathBuf> {
+        let before = self.directories.moved();
+        let checked = dirs.iter().chain(&before).chain([&self.root]);
+        let mut moved: BTreeSet<_> = checked
+            .filter_map(|dir| self.find_moved(dir))
+            .map(PathBuf::from)
+            .collect();
+
+        if moved != before {
+            // This volume may have been renaming one of them.
+            let _names = self.names.write();
+            moved.retain(|dir| self.find_moved(dir).is_some());
+            self.directories.set_moved(&moved);
+        }
+        moved.pop_first()
+    }
+
+    fn find_moved<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        self.directories.find_moved(path, |dir| {
+            let handles = self.known.lock().first_handles_below(dir);
+            handles.iter().any(|handle| handle.current().is_linked())
+        })
+    }
+
+    fn refuse_moved(&self, path: &Path) -> io::Result<()> {
+        self.find_moved(path)
+            .map_or(Ok(()), |dir| Err(moved_error(dir)))
     }
 
     /// The files of a closed log are not restored: an operator may remove its directory.
@@ -154,7 +195,9 @@ impl RestoringStorage {
         let _names = self.names.write();
         // Another thread may have removed or restored it meanwhile.
         let known = self.known.lock().get_mut(path).cloned();
-        let Some(known) = known.filter(|_| self.needs_restoring(path)) else {
+        let Some(known) =
+            known.filter(|_| self.needs_restoring(path) && self.find_moved(path).is_none())
+        else {
             return false;
         };
         let (volume, root) = (&*self.volume, &*self.root);
@@ -165,6 +208,8 @@ impl RestoringStorage {
             None if handles.is_empty() => return false,
             None => missing.write_open(&handles),
         };
+        self.directories.remember(dir_of(path));
+
         let mut unrestored = self.unrestored.lock();
         if let Err(error) = written {
             if unrestored.insert(path.into(), error.to_string()).is_none() {
@@ -179,10 +224,13 @@ impl RestoringStorage {
 
     /// Runs an operation that may miss `dir`, or a file in it, before a check does.
     fn in_dir<T>(&self, dir: &Path, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        self.refuse_moved(dir)?;
         match operation() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.restore_dir(dir),
             done => return done,
         }
+
+        self.refuse_moved(dir)?;
         operation()
     }
 
@@ -225,7 +273,8 @@ impl RestoringStorage {
             if access == Access::Read {
                 return Ok(file);
             }
-            let handle = RestorableFile::new(file);
+            self.directories.remember(dir_of(path));
+            let handle = RestorableFile::new(file, dir_of(path), Arc::clone(&self.directories));
             // Another thread may have removed the file since it was opened.
             if let Some(known) = self.known.lock().get_mut(path) {
                 known.handles.retain(|other| other.strong_count() > 0);
@@ -258,7 +307,9 @@ impl RestoringStorage {
 
     fn rename_known(&self, from: &Path, to: &Path) -> io::Result<()> {
         let _names = self.names.read();
+        self.refuse_moved(from)?;
         self.volume.rename(from, to)?;
+        self.directories.forget(from);
         let moved = self.known.lock().forget(from);
         let file = match self.role_of(to) {
             Some(FileRole::Replaced) => self.with_copy(to),
@@ -283,6 +334,7 @@ impl Storage for RestoringStorage {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.refuse_moved(path)?;
         self.in_dir(dir_of(path), || self.volume.create_dir(path))?;
         // The files of a closed log that was deleted here do not belong to the new one.
         let mut known = self.known.lock();
@@ -293,6 +345,7 @@ impl Storage for RestoringStorage {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.refuse_moved(path)?;
         // The caller may remove what it finds, and a file that it misses would return afterwards.
         self.restore_dir(path);
         self.volume.list(path)
@@ -310,6 +363,7 @@ impl Storage for RestoringStorage {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let _names = self.names.read();
+        self.refuse_moved(path)?;
         remove_if_exists(&*self.volume, path)?;
         self.known.lock().forget(path);
         Ok(())
@@ -317,7 +371,9 @@ impl Storage for RestoringStorage {
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let _names = self.names.read();
+        self.refuse_moved(path)?;
         self.volume.remove_dir(path)?;
+        self.directories.forget(path);
         self.known.lock().forget(path);
         Ok(())
     }
@@ -332,6 +388,7 @@ impl Storage for RestoringStorage {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.refuse_moved(path)?;
         if self.volume.exists(path)? {
             return Ok(true);
         }

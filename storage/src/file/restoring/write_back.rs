@@ -110,14 +110,8 @@ impl MissingFile<'_> {
 
     fn create_dirs(&self) -> io::Result<()> {
         for dir in self.dirs().into_iter().rev() {
-            if self.volume.exists(dir)? {
-                continue;
-            }
-            self.volume.create_dir(dir)?;
-            if dir == self.root {
-                let above = dir.parent().filter(|above| !above.as_os_str().is_empty());
-                self.volume
-                    .sync_dir(above.unwrap_or_else(|| Path::new(".")))?;
+            if dir != self.root && !self.volume.exists(dir)? {
+                self.volume.create_dir(dir)?;
             }
         }
         Ok(())
