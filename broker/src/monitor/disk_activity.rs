@@ -114,6 +114,15 @@ impl DiskActivity {
             || (is_idle && self.now.is_multiple_of(PROBE_TICKS))
     }
 
+    /// Whether no write waits, and none was flushed in the last tick.
+    pub(crate) fn has_no_writes(&self) -> bool {
+        self.now - self.writes.progressed_at > 1
+            && self
+                .pending
+                .iter()
+                .all(|one| one.direction == Direction::Read)
+    }
+
     const fn is_stalled(&self, direction: Direction) -> bool {
         self.now < self.state(direction).stalled_until
     }

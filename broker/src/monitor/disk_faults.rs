@@ -33,8 +33,8 @@ const STALLED_TEXT: &str = "its disk does not respond, so other brokers take ove
 /// Probes of one kind that fail in a row before the alarm is raised.
 const FAILED_PROBES_MIN: u32 = 2;
 const FAILING_TEXT: &str = "its disk answers with errors: check the disk and the kernel's log";
-const SLOW_TEXT: &str = "its disk is slow or saturated, so publishers wait: lower their rate, add brokers, or use a \
-                         faster disk";
+const SLOW_TEXT: &str = "its disk is slow or saturated, so publishers wait unless brokers with faster disks take \
+                         over: check the disk, lower the rate, or add brokers";
 
 /// The outcome of a probe that is queued or runs.
 type Probe = oneshot::Receiver<io::Result<()>>;
@@ -86,10 +86,17 @@ impl DiskFaults {
                     }
                     _ => {}
                 }
-                let is_due = *failed > 0 || self.health.activity.lock().is_probe_due(*direction);
+                let is_due = *failed > 0 || self.is_probe_due(*direction, is_slow);
                 *probe = is_due.then(|| self.probe(*direction));
             }
         }
+    }
+
+    /// A slow disk without writes is probed at each tick, to learn when it is fast again.
+    fn is_probe_due(&self, direction: Direction, is_slow: bool) -> bool {
+        let activity = self.health.activity.lock();
+        activity.is_probe_due(direction)
+            || (is_slow && direction == Direction::Write && activity.has_no_writes())
     }
 
     fn publish(&self, stall: Option<DiskStall>) {
@@ -174,6 +181,7 @@ impl DiskFaults {
         let (device, health) = (Arc::clone(&self.device), Arc::clone(&self.health));
         let path = self.data_dir.join(PROBED_FILE);
         let queued = health.activity.lock().begin(direction, true);
+        let began = health.clock.monotonic();
         let work = move || {
             health.activity.lock().end(queued);
             let probed = health.track(direction, || touch(&*device, &path, direction));
@@ -184,6 +192,8 @@ impl DiskFaults {
             });
             if direction == Direction::Write {
                 health.activity.lock().note_probe_flushed();
+                let took = health.clock.monotonic().saturating_sub(began);
+                health.meter.lock().note_probe(took);
             }
             // The broker may have stopped.
             drop(sender.send(answer));

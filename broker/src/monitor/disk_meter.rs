@@ -80,6 +80,12 @@ impl DiskMeter {
         self.note_wait(waited);
     }
 
+    /// A slow probe keeps the verdict, which would otherwise end when the work goes to other
+    /// brokers. A fast one proves nothing, because it has no data.
+    pub(super) fn note_probe(&mut self, took: Duration) {
+        self.current.is_slow |= self.is_slow && took >= SLOW_LATENCY;
+    }
+
     fn note_wait(&mut self, wait: Duration) {
         self.current.longest_wait = self.current.longest_wait.max(wait);
         self.load.longest_wait = self.load.longest_wait.max(wait);
@@ -95,7 +101,7 @@ impl DiskMeter {
         self.load.is_bandwidth_limited = latency >= QUEUED_LATENCY
             && second.bytes >= BANDWIDTH_MIN
             && self.flush_cost.is_some_and(are_few);
-        second.is_slow = latency >= SLOW_LATENCY || self.load.is_bandwidth_limited;
+        second.is_slow |= latency >= SLOW_LATENCY || self.load.is_bandwidth_limited;
 
         self.history.truncate(HISTORY_SECONDS - 1);
         self.history.push_front(second);
@@ -128,6 +134,19 @@ mod tests {
         assert_eq!((1..30).find(|_| second(meter, 3, 199, 100)), None);
         assert_eq!((1..30).find(|_| second(meter, 3, 200, 100)), Some(5));
         assert_eq!((1..30).find(|_| !second(meter, 3, 1, 100)), Some(5));
+    }
+
+    #[test]
+    fn slow_probes_keep_the_verdict_on_an_idle_disk() {
+        let probed = |meter: &mut DiskMeter, ms| {
+            meter.note_probe(Duration::from_millis(ms));
+            meter.tick()
+        };
+        let meter = &mut DiskMeter::default();
+        assert!(!(1..30).any(|_| probed(meter, 200)));
+        assert!((1..30).any(|_| second(meter, 3, 200, 100)));
+        assert!((1..30).all(|_| probed(meter, 200)));
+        assert_eq!((1..30).find(|_| !probed(meter, 199)), Some(5));
     }
 
     #[test]

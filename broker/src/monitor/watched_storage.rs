@@ -21,7 +21,7 @@ use crate::replication::unreadable::UnreadableFiles;
 /// What a [`WatchedStorage`] has seen. No lock is held during I/O.
 #[derive(Debug)]
 pub(crate) struct DiskHealth {
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
     pub(super) meter: Mutex<DiskMeter>,
     pub(super) activity: Mutex<DiskActivity>,
     pub(super) unreadable: Mutex<UnreadableFiles>,

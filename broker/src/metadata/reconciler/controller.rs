@@ -37,6 +37,7 @@ use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::steady_leaders;
 use crate::metadata::reconciler::pending_moves::{PendingMove, pending_moves};
 use crate::metadata::reconciler::repair::RepairState;
+use crate::metadata::reconciler::slow_disks::SlowDisks;
 use crate::metadata::reconciler::step::{GroupView, Step, TargetMembers, next_step};
 use crate::metadata::reconciler::transfer::ANY_ELIGIBLE;
 use crate::metadata::state::command::Command;
@@ -72,6 +73,7 @@ pub(crate) struct Reconciler {
     /// How often each damaged new replica of this broker has returned the leadership.
     returned: BTreeMap<ReplicaId, u32>,
     repairs: RepairState,
+    slow_disks: SlowDisks,
 }
 
 impl Reconciler {
@@ -85,6 +87,7 @@ impl Reconciler {
             catch_up: BTreeMap::new(),
             returned: BTreeMap::new(),
             repairs: RepairState::default(),
+            slow_disks: SlowDisks::default(),
         }
     }
 
@@ -147,6 +150,8 @@ impl Reconciler {
     async fn round(&mut self) {
         self.update_moves();
         let topology = self.context.topology();
+        self.relieve_slow_disk(&topology).await;
+
         let own = topology.brokers.get(&self.context.own_id());
         // A broker that is behind does not learn of new topics and producers, but others may.
         // Slow disks apply changes seconds late, on one broker or another, so they get more time.
@@ -175,6 +180,25 @@ impl Reconciler {
             self.return_leaderships(&topology, &catch_up);
         }
         self.forget_removed_brokers(&topology).await;
+    }
+
+    /// Notes which disks are slow, and gives leaderships away if that of this broker stays so.
+    async fn relieve_slow_disk(&mut self, topology: &Topology) {
+        let own_id = self.context.own_id();
+        let mut alarmed = self.context.liveness.with_alarm(AlarmKind::DiskSlow);
+        if self.context.own_state.has_alarm(AlarmKind::DiskSlow) {
+            alarmed.insert(own_id);
+        }
+
+        let brokers = topology.brokers.keys().copied().collect();
+        let due = self.slow_disks.record_round(&brokers, &alarmed);
+        if due.contains(&own_id) {
+            // A move chooses the leader of its partition, and could hand it straight back.
+            let moving = self.pending_moves.keys().copied().collect();
+            self.context
+                .transfer_to_fast_disks(&self.slow_disks, &moving)
+                .await;
+        }
     }
 
     /// The Raft groups led by this broker that need a move or a transfer to their preferred leader.
@@ -329,9 +353,6 @@ impl Reconciler {
     fn return_leaderships(&self, topology: &Topology, inspected: &[(Partition, Inspection)]) {
         let eligible = steady_leaders(topology, &self.context.liveness);
         let damaged = self.context.liveness.damaged_replicas();
-        // An election on a slow disk stops publishers for seconds, and the transfer may expire
-        // before the vote is flushed.
-        let slow = self.context.liveness.with_alarm(AlarmKind::DiskSlow);
         let settled = inspected
             .iter()
             .filter(|(partition, _)| !self.pending_moves.contains_key(&partition.spec().group));
@@ -342,7 +363,7 @@ impl Reconciler {
                 .contains(&preferred);
             let votes = seen.membership.voters.contains(&preferred);
             let is_fit = eligible.contains(&broker)
-                && !slow.contains(&broker)
+                && self.slow_disks.may_lead(broker)
                 && !damaged.may_contain(&partition.spec().label(), broker);
             (keeps_up && votes && is_fit).then_some((partition, preferred))
         });

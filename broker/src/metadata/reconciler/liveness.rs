@@ -100,13 +100,6 @@ impl Liveness {
         up
     }
 
-    /// Brokers that are about to stop, whose metadata is not up to date, or whose disk is stalled.
-    fn unfit_to_lead(&self) -> BTreeSet<BrokerId> {
-        let reports = self.leaders.broker_reports().into_iter();
-        let unfit = reports.filter(|(_, report)| report.draining || report.catching_up);
-        unfit.map(|(id, _)| id).chain(self.stalled()).collect()
-    }
-
     /// The other brokers whose disk does not respond.
     pub(crate) fn stalled(&self) -> BTreeSet<BrokerId> {
         self.with_alarm(AlarmKind::DiskStalled)
@@ -158,29 +151,38 @@ impl Liveness {
     }
 }
 
+/// The brokers that could lead if their metadata were current: they are up, are not about to stop,
+/// and their disk responds.
+pub(crate) fn working_brokers(topology: &Topology, liveness: &Liveness) -> BTreeSet<BrokerId> {
+    let reports = liveness.leaders.broker_reports();
+    let mut working = &liveness.up() - &liveness.stalled();
+    working.retain(|id| {
+        let is_draining = reports.get(id).is_some_and(|report| report.draining);
+        topology
+            .brokers
+            .get(id)
+            .is_some_and(|broker| broker.may_lead() && !is_draining)
+    });
+    working
+}
+
 /// The brokers that can be made leaders now.
 pub(crate) fn eligible_leaders(topology: &Topology, liveness: &Liveness) -> BTreeSet<BrokerId> {
-    let mut eligible = liveness.up();
-    let unfit = liveness.unfit_to_lead();
-    eligible.retain(|id| {
-        let known = topology.brokers.get(id);
-        known.is_some_and(|broker| broker.may_lead()) && !unfit.contains(id)
-    });
+    let reports = liveness.leaders.broker_reports();
+    let mut eligible = working_brokers(topology, liveness);
+    eligible.retain(|id| reports.get(id).is_none_or(|report| !report.catching_up));
     eligible
 }
 
 /// Those of them that are not in a crash loop. Each crash of a leader costs its clients an
 /// election.
 pub(crate) fn steady_leaders(topology: &Topology, liveness: &Liveness) -> BTreeSet<BrokerId> {
-    let mut steady = eligible_leaders(topology, liveness);
-    let alarms = liveness.leaders.alarms_of(|_| true);
-    let crash_loops = alarms
-        .iter()
-        .filter(|alarm| AlarmKind::CrashLoop.matches(alarm));
-    for broker in crash_loops.filter_map(|alarm| alarm.broker) {
-        steady.remove(&broker);
-    }
-    steady
+    &eligible_leaders(topology, liveness) - &liveness.with_alarm(AlarmKind::CrashLoop)
+}
+
+/// Those of them whose disk is not slow either.
+pub(crate) fn fast_leaders(topology: &Topology, liveness: &Liveness) -> BTreeSet<BrokerId> {
+    &steady_leaders(topology, liveness) - &liveness.with_alarm(AlarmKind::DiskSlow)
 }
 
 /// The eligible voter with the most entries; ties go to the most preferred.

@@ -18,5 +18,6 @@ pub(super) mod pending_moves;
 pub(super) mod removal;
 mod repair;
 pub(super) mod safety;
+mod slow_disks;
 pub(super) mod step;
 mod transfer;

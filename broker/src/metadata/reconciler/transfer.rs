@@ -7,9 +7,10 @@ use quorate_protocol::{BrokerId, GroupId, ReplicaId};
 
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::{
-    DamagedReplicas, Liveness, METADATA_LABEL, eligible_leaders, others_can_elect, steady_leaders,
-    successor,
+    DamagedReplicas, Liveness, METADATA_LABEL, eligible_leaders, fast_leaders, others_can_elect,
+    steady_leaders, successor, working_brokers,
 };
+use crate::metadata::reconciler::slow_disks::SlowDisks;
 use crate::metadata::state::topology::Topology;
 use crate::partition::{Members, Partition};
 use crate::replication::{Inspection, RaftRole};
@@ -32,7 +33,7 @@ pub(super) struct Successors {
     /// The brokers that may take over, the earlier ones first.
     eligible: Vec<BTreeSet<BrokerId>>,
     damaged: DamagedReplicas,
-    /// While this broker cannot flush a vote: the brokers that can.
+    /// While this broker cannot flush a vote in time: the brokers that can.
     voting: Option<BTreeSet<BrokerId>>,
 }
 
@@ -62,8 +63,8 @@ impl Successors {
     }
 }
 
-/// Brokers in a crash loop take over only if no other can.
-pub(super) const ANY_ELIGIBLE: [Candidates; 2] = [steady_leaders, eligible_leaders];
+/// Brokers with a slow disk or in a crash loop take over only if no other can.
+pub(super) const ANY_ELIGIBLE: [Candidates; 3] = [fast_leaders, steady_leaders, eligible_leaders];
 
 impl ReconcilerContext {
     /// Transfers every leadership that another broker can take. Returns whether none is left.
@@ -85,15 +86,42 @@ impl ReconcilerContext {
         self.registry.led().is_empty()
     }
 
-    /// The same without group 0.
+    /// Gives the leaderships of a slow disk away, in the groups whose voters with fast disks are a
+    /// majority. In the others each commit would still wait for a slow disk, and the election too.
+    pub(super) async fn transfer_to_fast_disks(&self, disks: &SlowDisks, kept: &BTreeSet<GroupId>) {
+        let among = |candidates: &[Candidates]| {
+            let mut successors = self.successors(candidates);
+            for brokers in &mut successors.eligible {
+                brokers.retain(|broker| disks.may_lead(*broker));
+            }
+            successors.voting = Some(&disks.fast() - &self.liveness.stalled());
+            successors
+        };
+
+        // A slow leader of group 0 can be the reason why no broker's metadata is current.
+        let metadata = self.hand_over_metadata(|| among(&[fast_leaders, working_brokers]));
+        let partitions = self.hand_over_partitions(|| among(&[fast_leaders]), kept);
+        tokio::join!(metadata, partitions);
+    }
+
+    /// As [`Self::transfer_to`], but without group 0.
     pub(super) async fn transfer_partitions(
         &self,
         candidates: &[Candidates],
         kept: &BTreeSet<GroupId>,
     ) {
+        self.hand_over_partitions(|| self.successors(candidates), kept)
+            .await;
+    }
+
+    async fn hand_over_partitions(
+        &self,
+        successors: impl Fn() -> Successors,
+        kept: &BTreeSet<GroupId>,
+    ) {
         let _alone = self.transferring.lock().await;
         let mut tried = TriedSuccessors::new();
-        while self.transfer_batch(candidates, kept, &mut tried).await {}
+        while self.transfer_batch(successors(), kept, &mut tried).await {}
     }
 
     pub(super) fn successors(&self, candidates: &[Candidates]) -> Successors {
@@ -112,11 +140,10 @@ impl ReconcilerContext {
     /// Transfers the next batch. Returns `false` if no leadership can be transferred.
     async fn transfer_batch(
         &self,
-        candidates: &[Candidates],
+        successors: Successors,
         kept: &BTreeSet<GroupId>,
         tried: &mut TriedSuccessors,
     ) -> bool {
-        let successors = self.successors(candidates);
         let mut leaderships = self.registry.leadership_changes();
         let mut asked: Vec<Partition> = Vec::new();
         for (group, inspection) in self.registry.inspect_led().await {
@@ -160,10 +187,15 @@ impl ReconcilerContext {
     }
 
     pub(super) async fn transfer_metadata_leadership(&self, candidates: &[Candidates]) {
+        self.hand_over_metadata(|| self.successors(candidates))
+            .await;
+    }
+
+    async fn hand_over_metadata(&self, successors: impl Fn() -> Successors) {
         let group = self.proposer.group();
         let mut tried = BTreeSet::new();
         while group.status().role == RaftRole::Leader {
-            let successors = self.successors(candidates);
+            let successors = successors();
             let members = self.metadata_members();
             let inspection = group.inspect().await;
             let next = inspection.and_then(|inspection| {
