@@ -13,8 +13,10 @@ use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::ticker;
+use crate::metrics::Task;
 use crate::peers::greeting::Levels;
 use crate::peers::interface::{Channel, Lane, MessageReceiver, RequestHandler, SnapshotServer};
+use crate::peers::own_stall::OwnStall;
 use crate::peers::peer::Peer;
 use crate::peers::settings::{Config, Environment, Member};
 use crate::peers::states::{PeerStates, Reach};
@@ -43,15 +45,18 @@ pub(crate) struct Hub {
     metadata: RwLock<Option<Arc<dyn MessageReceiver>>>,
     partitions: RwLock<Option<Arc<dyn MessageReceiver>>>,
     fault_log: Mutex<Sampler>,
+    own_stall: Mutex<OwnStall>,
     /// The monotonic time from which all tickers count.
     started: Duration,
 }
 
 impl Hub {
     pub(crate) fn new(config: Config, endpoint: PeerEndpoint, environment: Environment) -> Self {
+        let started = environment.clock.monotonic();
         Self {
             feature_level: AtomicU16::new(*config.feature_levels.start()),
-            started: environment.clock.monotonic(),
+            own_stall: Mutex::new(OwnStall::new(started, config.timings.reach_period())),
+            started,
             config,
             endpoint,
             environment,
@@ -69,14 +74,10 @@ impl Hub {
         }
     }
 
-    /// Runs `work` on the environment's tracker. A panic is counted, and logged under `name`.
-    pub(crate) fn spawn(
-        &self,
-        name: &'static str,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) {
-        let watched = self.endpoint.broker_metrics().watch_task(name, work);
-        self.environment.tracker.spawn(watched);
+    /// Runs `work` on the environment's tracker.
+    pub(crate) fn start_task(&self, task: Task, work: impl Future<Output = ()> + Send + 'static) {
+        let metrics = self.endpoint.broker_metrics();
+        metrics.start_task(&self.environment.tracker, task, work);
     }
 
     /// Drops the receivers, handlers and servers. They hold a [`Peers`](crate::peers::Peers)
@@ -206,8 +207,30 @@ impl Hub {
         has_waiting
     }
 
+    /// If this broker has not run for a while, logs that, and holds that time against no peer.
+    pub(crate) fn discount_own_stall(&self) {
+        let now = self.now();
+        let Some(at_least) = self.own_stall.lock().note_look(now) else {
+            return;
+        };
+
+        if at_least >= self.config.timings.suspect {
+            tracing::warn!(
+                ?at_least,
+                "this broker was stalled: it was paused, or lacked CPU time"
+            );
+        } else {
+            tracing::info!(?at_least, "this broker was stalled for a moment");
+        }
+        for peer in self.peers.read().values() {
+            peer.health.lock().discount(now, at_least);
+        }
+    }
+
     /// Updates whether a peer can be reached; logs and publishes a change.
     pub(crate) fn update_reach(&self, peer: &Peer) {
+        self.discount_own_stall();
+
         let mut health = peer.health.lock();
         if !health.update_reach(self.now(), &self.config.timings) {
             return;
@@ -215,10 +238,17 @@ impl Hub {
         let (state, reconnects) = (health.state().clone(), health.reconnects());
         drop(health);
         let reason = state.obstacle().unwrap_or("no answer");
+        let was_stalled = self
+            .own_stall
+            .lock()
+            .has_ended_within(self.config.timings.suspect);
         match state.state {
             Reach::Up => tracing::info!(broker = %peer.id, "broker is up"),
             Reach::Suspect if reconnects => {
                 tracing::info!(broker = %peer.id, "reconnecting to broker with the new certificate");
+            }
+            Reach::Suspect if was_stalled => {
+                tracing::info!(broker = %peer.id, "waiting for broker after this broker's own stall");
             }
             Reach::Suspect => tracing::warn!(broker = %peer.id, "broker does not respond"),
             Reach::Down => tracing::warn!(broker = %peer.id, "broker is down: {reason}"),

@@ -16,6 +16,7 @@ mod hub;
 mod interface;
 mod lanes;
 mod monitor;
+mod own_stall;
 mod peer;
 mod process_history;
 mod queue;

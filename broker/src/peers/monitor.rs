@@ -8,10 +8,11 @@ use crate::peers::hub::Hub;
 /// where they occur.
 pub(crate) async fn watch_reach(hub: Arc<Hub>) {
     let ended = hub.ended.clone();
-    let mut ticks = hub.ticker(hub.config.timings.suspect / 4);
+    let mut ticks = hub.ticker(hub.config.timings.reach_period());
     let watching = async {
         loop {
             ticks.tick().await;
+            hub.discount_own_stall();
             let peers: Vec<_> = hub.peers.read().values().cloned().collect();
             for peer in peers {
                 hub.update_reach(&peer);

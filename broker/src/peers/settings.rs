@@ -104,6 +104,13 @@ pub struct Timings {
     pub lost: Duration,
 }
 
+impl Timings {
+    /// Time between two looks for peers that have stopped responding.
+    pub(super) fn reach_period(&self) -> Duration {
+        self.suspect / 4
+    }
+}
+
 impl Default for Timings {
     fn default() -> Self {
         Self {

@@ -69,7 +69,7 @@ pub(crate) struct PeerHealth {
     connected: bool,
     /// This broker has closed the last connection to present a new certificate.
     reconnects: bool,
-    /// Monotonic time of the last response.
+    /// Monotonic time of the last response, plus this broker's own stalls since.
     last_response: Duration,
     samples: Samples,
 }
@@ -158,6 +158,11 @@ impl PeerHealth {
         }
     }
 
+    /// This broker has not run for the time `stall`, which therefore is no silence of the peer.
+    pub(crate) fn discount(&mut self, now: Duration, stall: Duration) {
+        self.last_response = now.min(self.last_response + stall);
+    }
+
     /// Updates `PeerState::state`; true if it has changed.
     pub(crate) fn update_reach(&mut self, now: Duration, timings: &Timings) -> bool {
         let silence = now.saturating_sub(self.last_response);
@@ -216,6 +221,20 @@ mod tests {
         health.handle_sample(at(6_000), SAMPLE);
         assert_eq!(reach(&mut health, 6_000), Reach::Up);
         assert_eq!(health.state().clock_offset_us, -3);
+    }
+
+    #[test]
+    fn own_stall_is_no_silence_of_the_peer() {
+        let mut health = PeerHealth::new(at(0));
+        health.handle_connection(at(0), true);
+        health.discount(at(9_500), at(9_000));
+        assert_eq!(reach(&mut health, 9_999), Reach::Up);
+        assert_eq!(reach(&mut health, 10_000), Reach::Suspect);
+
+        // An answer may be handled before the stall is noticed.
+        health.handle_sample(at(20_000), SAMPLE);
+        health.discount(at(20_000), at(9_000));
+        assert_eq!(reach(&mut health, 21_000), Reach::Suspect);
     }
 
     #[test]
