@@ -19,3 +19,4 @@ mod pages;
 mod promises;
 mod sdk_futures;
 mod source;
+mod tasks;

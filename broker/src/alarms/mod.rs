@@ -65,6 +65,7 @@ kinds! {
     ReplicaStalled = "replica_stalled",
     SlowLink = "slow_link",
     TableFilling = "table_filling",
+    TaskFailed = "task_failed",
     ThreadBusy = "thread_busy",
     TlsReload = "tls_reload",
     TokensReload = "tokens_reload",

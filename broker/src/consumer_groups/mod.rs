@@ -29,19 +29,30 @@ pub(crate) use runtime::membership::{MemberClient, Membership};
 pub use runtime::service::{ConsumerGroups, GroupError, GroupParts};
 pub(crate) use strategy::jobs::JobAction;
 
+use crate::metrics::Task;
+
 impl ConsumerGroups {
     /// Starts the background tasks that all groups share.
     pub fn start(parts: GroupParts) -> Self {
         let groups = Self::new(parts);
-        groups.spawn(
-            "leaderships of consumer groups",
+        groups.start_task(
+            Task::essential("leaderships of consumer groups"),
             groups.clone().follow_leaderships(),
         );
-        groups.spawn("sweep of consumer groups", groups.clone().sweep());
-        groups.spawn("last use of consumer groups", groups.clone().store_uses());
-        groups.spawn("removed jobs", groups.clone().follow_log_starts());
+        groups.start_task(
+            Task::background("sweep of consumer groups"),
+            groups.clone().sweep(),
+        );
+        groups.start_task(
+            Task::background("last use of consumer groups"),
+            groups.clone().store_uses(),
+        );
+        groups.start_task(
+            Task::background("removed jobs"),
+            groups.clone().follow_log_starts(),
+        );
         let shared = Arc::clone(&groups.shared);
-        groups.spawn("release of records", async move {
+        groups.start_task(Task::background("release of records"), async move {
             let parts = &shared.parts;
             release::run(
                 &parts.metadata,
@@ -51,11 +62,14 @@ impl ConsumerGroups {
             )
             .await;
         });
-        groups.spawn(
-            "topics of consumer groups",
+        groups.start_task(
+            Task::background("topics of consumer groups"),
             groups.clone().complete_positions(),
         );
-        groups.spawn("lag of consumer groups", groups.clone().measure_lag());
+        groups.start_task(
+            Task::background("lag of consumer groups"),
+            groups.clone().measure_lag(),
+        );
         groups
     }
 }

@@ -198,7 +198,11 @@ impl Broker {
     /// Resolves when the broker cannot continue. Cancel safe.
     pub async fn failed(&self) -> Exit {
         let mut exit = self.exit.clone();
-        let failed = exit.wait_for(Option::is_some).await.map(|exit| *exit);
+        let failed = tokio::select! {
+            biased;
+            reported = exit.wait_for(Option::is_some) => reported.map(|exit| *exit),
+            _ = self.monitor.catalogue().essential_task_failed() => return Exit::EndpointDied,
+        };
         // The sending tasks live as long as the broker, so the wait does not fail.
         failed.ok().flatten().unwrap_or(Exit::EndpointDied)
     }

@@ -83,6 +83,9 @@ pub enum StartError {
         "could not start the threads of node.threads: {0}; raise the limits of the process, or set it to 1"
     )]
     Threads(#[source] io::Error),
+    /// A task without which the broker cannot start has panicked.
+    #[error("the task \"{0}\" has panicked; start the broker again")]
+    TaskFailed(&'static str),
     /// The cluster's name is not a valid trust domain.
     #[error("node.cluster: {0}")]
     Cluster(#[from] auth::IdentityError),

@@ -5,10 +5,13 @@
 //! `await` points, as in the simulator, whatever the number of threads.
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use crate::metrics::{Metrics, Task};
 
 /// Ends its threads when it is dropped. It does not wait for them, which no task may do.
 struct Threads(Option<Runtime>);
@@ -28,10 +31,10 @@ pub(crate) fn start(
     threads: usize,
     transport: &TaskTracker,
     stop: &CancellationToken,
+    metrics: &Arc<Metrics>,
 ) -> io::Result<Handle> {
-    let own = Handle::current();
     if threads <= 1 {
-        return Ok(own);
+        return Ok(Handle::current());
     }
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads - 1)
@@ -42,7 +45,9 @@ pub(crate) fn start(
     let threads = Threads(Some(runtime));
     let transport = transport.clone();
     let stop = stop.clone();
-    own.spawn(async move {
+    // The shutdown does not wait for this task, which outlasts all others.
+    let task = Task::essential("threads of QUIC");
+    metrics.start_task(&TaskTracker::new(), task, async move {
         stop.cancelled().await;
         transport.close();
         transport.wait().await;

@@ -41,13 +41,13 @@ use crate::lifecycle::reload::Reloader;
 use crate::lifecycle::sockets::{CLIENTS, PEERS, bind};
 use crate::lifecycle::tls::load_certificates;
 use crate::metadata::{ClusterOrigin, LocalStatus, Metadata, members_from_seeds};
-use crate::metrics::{Metrics, Tracer};
+use crate::metrics::{Metrics, Task, Tracer};
 use crate::monitor::Monitor;
 use crate::monitor::clock_skew::ClockWatch;
 use crate::monitor::components::Components;
 use crate::monitor::disk::{Disk, DiskWatch};
 use crate::monitor::disk_faults::DiskFaults;
-use crate::monitor::failures::{FailureWatch, watch_audit_log};
+use crate::monitor::failures::{FailureWatch, watch_audit_log, watch_failed_tasks};
 use crate::monitor::memory::watch_memory;
 use crate::monitor::open_files::watch_open_files;
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
@@ -104,7 +104,7 @@ async fn start(
     let starting_point = starting_point(&config, mode, fresh, &environment)?;
     let (stop, transport) = (CancellationToken::new(), TaskTracker::new());
     let certificates = load_certificates(&config, &environment)?;
-    let quic = quic_threads::start(config.node.threads, &transport, &stop);
+    let quic = quic_threads::start(config.node.threads, &transport, &stop, &metrics);
     let startup = Startup {
         quic: quic.map_err(StartError::Threads)?,
         memory: MemoryAccount::new(environment.memory.get() / 3 * ACCOUNTED_THIRDS),
@@ -143,14 +143,16 @@ async fn start(
         Poison { path, error } = storage_failed(&groups) => {
             return Err(StartError::Storage { path, error });
         }
+        task = startup.metrics.essential_task_failed() => return Err(StartError::TaskFailed(task)),
         started = startup.start_metadata(&groups, &registry, &peers, addresses, starting_point) => started?,
     };
-    startup.spawn_until_stopped(
-        "membership file",
+    startup.start_until_stopped(
+        Task::background("membership file"),
         membership.update(metadata.watch(), used).await?,
     );
     startup.record_running(crashes).await;
     startup.watch_tables(&metadata);
+    startup.watch_tasks();
     startup.watch_descriptors();
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
@@ -240,24 +242,18 @@ impl Startup {
         self.environment.clock.monotonic().saturating_sub(began)
     }
 
-    /// Starts a task that ends by itself when the broker stops. `task` names it if it panics.
-    fn spawn(&self, task: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(self.metrics.watch_task(task, work));
+    /// Starts a task that ends by itself when the broker stops.
+    fn start_task(&self, task: Task, work: impl Future + Send + 'static) {
+        self.metrics.start_task(&self.tracker, task, work);
     }
 
-    fn spawn_until_stopped(
-        &self,
-        task: &'static str,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) {
-        let stop = self.stop.clone();
-        let work = self.metrics.watch_task(task, work);
-        self.tracker.spawn(stop.run_until_cancelled_owned(work));
+    fn start_until_stopped(&self, task: Task, work: impl Future + Send + 'static) {
+        self.start_task(task, self.stop.clone().run_until_cancelled_owned(work));
     }
 
     fn watch_clocks(&self, peers: &Peers) {
         let clocks = ClockWatch::new(self.config.node.id, Arc::clone(&self.clock), peers.clone());
-        self.spawn("clocks", clocks.run(self.stop.clone()));
+        self.start_task(Task::essential("clocks"), clocks.run(self.stop.clone()));
     }
 
     fn count_crashes(&self) -> Crashes {
@@ -271,8 +267,8 @@ impl Startup {
         let file = RunningFile::new(&self.environment.storage, self.data.root());
         let now = Duration::from_micros(self.environment.clock.now_micros());
         file.create(crashes, now).await;
-        self.spawn_until_stopped(
-            "alarm for crashes",
+        self.start_until_stopped(
+            Task::background("alarm for crashes"),
             crashes.end_alarm(Arc::clone(&self.own_state)),
         );
     }
@@ -292,8 +288,8 @@ impl Startup {
             metadata,
         } = lower;
         let levels = metadata.watch_feature_level();
-        self.spawn_until_stopped(
-            "feature level of replicas",
+        self.start_until_stopped(
+            Task::background("feature level of replicas"),
             follow_level(levels, groups.clone()),
         );
         let sessions = TaskTracker::new();
@@ -305,43 +301,62 @@ impl Startup {
             stop: stop.clone(),
             _data: Arc::clone(&data),
         };
-        self.spawn(
-            "client connections",
+        self.start_task(
+            Task::essential("client connections"),
             watch.clone().accept(
                 Arc::clone(&listener),
                 Arc::clone(&service),
                 sessions.clone(),
+                Arc::clone(&self.metrics),
             ),
         );
-        self.spawn("peer endpoint", watch.clone().watch_peers(peers.clone()));
+        self.start_task(
+            Task::essential("peer endpoint"),
+            watch.clone().watch_peers(peers.clone()),
+        );
         let faults = self.disk_faults(&metadata);
-        self.spawn(
-            "state of the replicas",
+        self.start_task(
+            Task::essential("state of the replicas"),
             watch.watch_state(groups.clone(), metadata.clone(), faults),
         );
         let dir = data.root().to_owned();
-        self.spawn_until_stopped(
-            "contact with the cluster",
+        self.start_until_stopped(
+            Task::essential("contact with the cluster"),
             Arc::clone(&service).watch_contact(),
         );
-        self.spawn_until_stopped("quotas", Arc::clone(&service).follow_quotas());
-        self.spawn_until_stopped("delays", Arc::clone(&service).follow_delays());
+        self.start_until_stopped(
+            Task::background("quotas"),
+            Arc::clone(&service).follow_quotas(),
+        );
+        self.start_until_stopped(
+            Task::background("delays"),
+            Arc::clone(&service).follow_delays(),
+        );
         if let Some(log) = self.environment.audit.clone() {
             let status = Arc::clone(&self.local_status);
             let stop = stop.clone();
-            self.spawn("audit log", watch_audit_log(log, status, stop));
+            self.start_task(
+                Task::background("audit log"),
+                watch_audit_log(log, status, stop),
+            );
         }
-        self.spawn_until_stopped("leaders", Arc::clone(&service).follow_leaders());
+        self.start_until_stopped(
+            Task::essential("leaders"),
+            Arc::clone(&service).follow_leaders(),
+        );
         self.watch_own_thread();
-        self.spawn_until_stopped(
-            "memory",
+        self.start_until_stopped(
+            Task::background("memory"),
             watch_memory(service.clone(), self.own_state.clone()),
         );
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;
         let disk = DiskWatch::new(config, self.disk.clone(), dir, local_status, metrics);
-        self.spawn("disk space", disk.run(Arc::clone(&service), stop.clone()));
+        self.start_task(
+            Task::background("disk space"),
+            disk.run(Arc::clone(&service), stop.clone()),
+        );
         Broker {
             reloader: self.reloader(&service, &listener, &metadata),
             address: addresses.client,
@@ -386,28 +401,33 @@ impl Startup {
         let (tls, gateway) = (Arc::clone(&self.tls), self.config.gateway.as_ref());
         let has_tokens_file = gateway.is_some_and(|gateway| gateway.tokens_file.is_some());
         let trusted = move || trusted_issuers(&tls, has_tokens_file);
-        self.spawn_until_stopped(
-            "expiry of revocations",
+        self.start_until_stopped(
+            Task::background("expiry of revocations"),
             metadata.clone().expire_revocations(trusted),
         );
-        self.spawn_until_stopped(
-            "tables of the metadata",
+        self.start_until_stopped(
+            Task::background("tables of the metadata"),
             metadata.clone().watch_tables(Arc::clone(&self.metrics)),
         );
     }
 
+    fn watch_tasks(&self) {
+        let alarm = watch_failed_tasks(Arc::clone(&self.metrics), Arc::clone(&self.own_state));
+        self.start_until_stopped(Task::essential("alarm for failed tasks"), alarm);
+    }
+
     fn watch_descriptors(&self) {
         if let Some(account) = self.device.open_files() {
-            self.spawn_until_stopped(
-                "open files",
+            self.start_until_stopped(
+                Task::background("open files"),
                 watch_open_files(account, Arc::clone(&self.own_state)),
             );
         }
     }
 
     fn watch_own_thread(&self) {
-        self.spawn_until_stopped(
-            "thread load",
+        self.start_until_stopped(
+            Task::background("thread load"),
             watch_thread_load(
                 Arc::clone(&self.environment.clock),
                 Arc::clone(&self.local_status),
@@ -460,7 +480,7 @@ impl Startup {
         let heartbeats = monitor
             .clone()
             .send_heartbeats(lower.groups.clone(), self.stop.clone());
-        self.spawn("heartbeats", heartbeats);
+        self.start_task(Task::essential("heartbeats"), heartbeats);
         monitor
     }
 
@@ -472,17 +492,23 @@ impl Startup {
         let metrics = Arc::clone(&self.metrics);
         let certificate =
             CertificateWatch::new(tls, clock, status, Arc::clone(&self.own_state), metrics);
-        self.spawn("certificate", certificate.run(self.stop.clone()));
-        self.spawn_until_stopped(
-            "trusted CAs",
+        self.start_task(
+            Task::background("certificate"),
+            certificate.run(self.stop.clone()),
+        );
+        self.start_until_stopped(
+            Task::essential("trusted CAs"),
             Arc::clone(&self.tls).follow_trust(self.clock()),
         );
         let status = Arc::clone(&self.local_status);
         let reload = Arc::clone(&self.reload);
         let renewal = files.renewal(self.clock(), &reload, self.environment.random_u64());
-        self.spawn_until_stopped("certificate renewal", renewal.run(Arc::clone(&self.device)));
-        self.spawn_until_stopped(
-            "identity rules",
+        self.start_until_stopped(
+            Task::background("certificate renewal"),
+            renewal.run(Arc::clone(&self.device)),
+        );
+        self.start_until_stopped(
+            Task::background("identity rules"),
             watch_rules(
                 Arc::clone(&self.tls),
                 Arc::clone(&self.own_state),
@@ -491,8 +517,8 @@ impl Startup {
         );
         let own_state = Arc::clone(&self.own_state);
         let threads = Arc::clone(&self.device);
-        self.spawn_until_stopped(
-            "certificate files",
+        self.start_until_stopped(
+            Task::background("certificate files"),
             files.watch(status, own_state, self.clock(), reload, threads),
         );
     }

@@ -18,7 +18,7 @@ use crate::metadata::state::machine::MetadataMachine;
 use crate::metadata::state::origin::{ClusterOrigin, OriginError};
 use crate::metadata::state::topology::Registration;
 use crate::metadata::topics::validate::Limits;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Task};
 use crate::partition::Registry;
 use crate::peers::Peers;
 use crate::replication;
@@ -137,6 +137,14 @@ pub struct Environment {
     pub tracker: TaskTracker,
     /// Ends the background tasks.
     pub stop: CancellationToken,
+}
+
+impl Environment {
+    /// Runs `work` until it returns or the broker stops.
+    pub(super) fn start_task(&self, task: Task, work: impl Future + Send + 'static) {
+        let work = self.stop.clone().run_until_cancelled_owned(work);
+        self.metrics.start_task(&self.tracker, task, work);
+    }
 }
 
 impl fmt::Debug for Environment {

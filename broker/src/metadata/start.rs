@@ -41,7 +41,7 @@ use crate::metadata::state::machine::{AppliedMetadata, MetadataMachine};
 use crate::metadata::state::origin::ClusterOrigin;
 use crate::metadata::zones::own_zone::OwnZone;
 use crate::metadata::zones::status::ZoneWatch;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Task};
 
 impl Metadata {
     /// Opens group 0, registers this broker, and opens its partitions. Returns once every partition
@@ -180,11 +180,9 @@ fn start_checks(
     stop: &CancellationToken,
 ) -> Arc<StalenessChecks> {
     let staleness = StalenessChecks::new(Arc::clone(clock), Arc::clone(metrics));
-    let checks = metrics.watch_task(
-        "staleness checks",
-        Arc::clone(&staleness).run(context.clone()),
-    );
-    tracker.spawn(stop.clone().run_until_cancelled_owned(checks));
+    let checks = Arc::clone(&staleness).run(context.clone());
+    let checks = stop.clone().run_until_cancelled_owned(checks);
+    metrics.start_task(tracker, Task::essential("staleness checks"), checks);
     staleness
 }
 
@@ -204,14 +202,18 @@ fn start_controllers(
         Arc::clone(&context.applied),
         context.registry.clone(),
     );
-    tracker.spawn(metrics.watch_task("local replicas", local_replicas.run(stop.clone())));
+    metrics.start_task(
+        tracker,
+        Task::essential("local replicas"),
+        local_replicas.run(stop.clone()),
+    );
     handler.balancer.get_or_init(|| Box::new(balancer.clone()));
     let removal = watch_removal(context.clone(), stop.clone());
-    tracker.spawn(metrics.watch_task("removal of this broker", removal));
+    metrics.start_task(tracker, Task::background("removal of this broker"), removal);
     let reconciling = Reconciler::new(context.clone()).run(stop.clone());
-    tracker.spawn(metrics.watch_task("reconciler", reconciling));
+    metrics.start_task(tracker, Task::background("reconciler"), reconciling);
     let balancing = stop.run_until_cancelled_owned(balancer.clone().run());
-    tracker.spawn(metrics.watch_task("balancer", balancing));
+    metrics.start_task(tracker, Task::background("balancer"), balancing);
     reconciled_epoch
 }
 
@@ -226,13 +228,13 @@ fn start_group_tasks(
     stop: &CancellationToken,
 ) {
     let voters = maintain_voters(Arc::clone(proposer), Arc::clone(clock), stop.clone());
-    tracker.spawn(metrics.watch_task("voters of the metadata", voters));
+    metrics.start_task(tracker, Task::background("voters of the metadata"), voters);
     let raising = raise_without_topics(Arc::clone(proposer), newest_level, stop.clone());
-    tracker.spawn(metrics.watch_task("feature level", raising));
+    metrics.start_task(tracker, Task::background("feature level"), raising);
     let applied = Arc::clone(applied);
     let clock = Arc::clone(clock);
     let trials = end_expired_trials(Arc::clone(proposer), applied, clock, stop.clone());
-    tracker.spawn(metrics.watch_task("access trials", trials));
+    metrics.start_task(tracker, Task::background("access trials"), trials);
 }
 
 /// Registers this broker, unless that can never succeed on its data directory. A new cluster then
@@ -270,13 +272,9 @@ async fn register(
     }
     let id = assign_cluster_id_later(Arc::clone(proposer), candidate);
     let zone = own_zone.record_later();
-    let later = environment
-        .metrics
-        .watch_task("registration", async { tokio::join!(id, zone) });
-    let stop = environment.stop.clone();
-    environment
-        .tracker
-        .spawn(stop.run_until_cancelled_owned(later));
+    environment.start_task(Task::background("registration"), async {
+        tokio::join!(id, zone)
+    });
     Ok(())
 }
 
@@ -305,13 +303,9 @@ async fn open_metadata_group(
     let level = *config.feature_levels.start();
     let data_dir = config.data_dir.clone();
     let levels = publish_level(level, directory.clone(), storage, data_dir);
-    let stop = environment.stop.clone();
-    let publishing = environment.metrics.watch_task("list of brokers", async {
+    environment.start_task(Task::essential("list of brokers"), async {
         tokio::join!(publishing, levels)
     });
-    environment
-        .tracker
-        .spawn(stop.run_until_cancelled_owned(publishing));
     Ok(Arc::new(Proposer::new(config.starts, group, directory)))
 }
 
@@ -333,12 +327,15 @@ fn start_status_reports(
         began: environment.clock.monotonic(),
         current: Arc::clone(&current),
         tracker: environment.tracker.clone(),
+        metrics: Arc::clone(&environment.metrics),
         history: ReportHistory::default(),
     };
     let reports = reporter.run(environment.stop.clone());
-    environment
-        .tracker
-        .spawn(environment.metrics.watch_task("status reports", reports));
+    environment.metrics.start_task(
+        &environment.tracker,
+        Task::essential("status reports"),
+        reports,
+    );
     current
 }
 
@@ -381,13 +378,8 @@ fn handle_peer_requests(
         follower_reads: FollowerReads::new(leaders.clone(), Arc::clone(&environment.clock)),
         balancer: OnceLock::new(),
     });
-    let checks = environment
-        .metrics
-        .watch_task("follower reads", Arc::clone(&handler.follower_reads).run());
-    let stop = environment.stop.clone();
-    environment
-        .tracker
-        .spawn(stop.run_until_cancelled_owned(checks));
+    let checks = Arc::clone(&handler.follower_reads).run();
+    environment.start_task(Task::essential("follower reads"), checks);
     if let Some(peers) = &proposer.directory().peers {
         peers.set_request_handler(Arc::new(ReadIndexHandler {
             proposer: Arc::downgrade(proposer),

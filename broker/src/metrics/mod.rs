@@ -8,9 +8,9 @@ mod groups;
 mod histogram;
 mod labelled;
 mod number;
-mod panics;
 mod principals;
 mod storage;
+mod tasks;
 mod topics;
 mod trace;
 
@@ -22,5 +22,6 @@ pub use crate::metrics::labelled::Labelled;
 pub use crate::metrics::number::{Counter, Gauge, GaugeGuard};
 pub(crate) use crate::metrics::principals::{ClientTransport, MeteredConnection, PrincipalMeter};
 pub use crate::metrics::storage::{Stopwatch, TimedStorage};
+pub(crate) use crate::metrics::tasks::Task;
 pub use crate::metrics::topics::{RecordCounters, TopicMeter};
 pub use crate::metrics::trace::{BatchKey, Span, SpanSink, Trace, TracedBatches, Tracer};

@@ -1,4 +1,5 @@
-//! Watches for the failures that stop a broker, and for an audit log that cannot be written.
+//! Watches for the failures that stop a broker, for tasks that have panicked, and for an audit log
+//! that cannot be written.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::alarms::{AlarmKind, OwnState};
 use crate::audit::AuditLog;
 use crate::metadata::{LocalStatus, Metadata};
+use crate::metrics::{Metrics, Task};
 use crate::monitor::disk_faults::DiskFaults;
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::peers::Peers;
@@ -25,7 +28,7 @@ const AUDIT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Exit {
     /// A flush failed: the data on this volume cannot be trusted before a new start.
     StoragePoisoned,
-    /// A QUIC endpoint failed.
+    /// A QUIC endpoint failed, or a task without which the broker cannot serve has panicked.
     EndpointDied,
     /// The metadata group halted because of a panic or lost state.
     MetadataHalted,
@@ -51,9 +54,14 @@ impl FailureWatch {
         listener: Arc<Listener>,
         service: Arc<Service>,
         sessions: TaskTracker,
+        metrics: Arc<Metrics>,
     ) {
         while let Some(connection) = listener.accept().await {
-            sessions.spawn(Arc::clone(&service).serve(connection));
+            metrics.start_task(
+                &sessions,
+                Task::transient("session"),
+                Arc::clone(&service).serve(connection),
+            );
         }
         if !self.stop.is_cancelled() {
             tracing::error!("the QUIC endpoint for clients failed; the broker exits");
@@ -112,6 +120,21 @@ pub(crate) fn storage_exit(poison: &Poison) -> Exit {
          acknowledged records are durable"
     );
     Exit::StoragePoisoned
+}
+
+/// Names the tasks that have panicked in an alarm, which only a restart ends.
+pub(crate) async fn watch_failed_tasks(metrics: Arc<Metrics>, own_state: Arc<OwnState>) {
+    let mut panicked = metrics.panicked.subscribe();
+    panicked.mark_changed();
+
+    while panicked.changed().await.is_ok() {
+        let names: Vec<_> = panicked.borrow().iter().map(|task| task.name).collect();
+        let text = format!(
+            "a panic has stopped a task ({}): save a debug bundle, and restart this broker",
+            names.join(", ")
+        );
+        own_state.set_alarm(AlarmKind::TaskFailed, (!names.is_empty()).then_some(text));
+    }
 }
 
 /// Reports whether the audit log can be written.

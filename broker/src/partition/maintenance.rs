@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_protocol::internal::levels::{CLOSE_SEGMENT_LEVEL, HIDDEN_RECORDS_LEVEL};
 use quorate_protocol::{Bounded, PeerExpired, PeerRetention, TopicSettings};
 
+use crate::metrics::Task;
 use crate::partition::compactor::Compactor;
 use crate::partition::handle::Partition;
 use crate::partition::registry::{Config, Environment, Registry};
@@ -33,18 +34,28 @@ impl Registry {
             registry: registry.clone(),
             storage: Arc::clone(&storage),
         };
-        tracker.spawn(metrics.watch_task("compaction", compactor.run(stop.clone())));
+        metrics.start_task(
+            &tracker,
+            Task::background("compaction"),
+            compactor.run(stop.clone()),
+        );
         let scrubber = Scrubber {
             registry: registry.clone(),
             storage,
             clock: Arc::clone(&clock),
             turn: tokio::sync::Mutex::default(),
         };
-        tracker.spawn(metrics.watch_task("scrubbing", scrubber.run(stop.clone())));
-        let promotion = metrics.watch_task("promotion", registry.clone().promote_copies());
-        tracker.spawn(stop.clone().run_until_cancelled_owned(promotion));
+        metrics.start_task(
+            &tracker,
+            Task::background("scrubbing"),
+            scrubber.run(stop.clone()),
+        );
+        let promotion = stop
+            .clone()
+            .run_until_cancelled_owned(registry.clone().promote_copies());
+        metrics.start_task(&tracker, Task::background("promotion"), promotion);
         let retained = registry.clone();
-        tracker.spawn(metrics.watch_task("retention", async move {
+        metrics.start_task(&tracker, Task::background("retention"), async move {
             while stop
                 .run_until_cancelled(tokio::time::sleep(retained.space().pause(interval)))
                 .await
@@ -52,7 +63,7 @@ impl Registry {
             {
                 retained.retain(clock.now_micros()).await;
             }
-        }));
+        });
         registry
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_protocol::{BrokerId, ErrorCode, Message, PeerHello, PeerPurpose};
 use tokio_util::sync::CancellationToken;
 
+use crate::metrics::Task;
 use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
 use crate::peers::peer::{Admitted, Peer};
@@ -35,7 +36,7 @@ pub(crate) async fn run(hub: Arc<Hub>) {
     let accepting = async {
         while let Some(connection) = hub.endpoint.accept().await {
             let serving = handle_connection(hub.clone(), connection);
-            hub.spawn("connection from a peer", serving);
+            hub.start_task(Task::transient("connection from a peer"), serving);
         }
     };
     if stop.run_until_cancelled(accepting).await.is_some() && !stop.is_cancelled() {

@@ -11,6 +11,7 @@ use quorate_protocol::{
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::metrics::Task;
 use crate::peers::connection::{DialledConnection, Disconnect};
 use crate::peers::hub::Hub;
 use crate::peers::interface::PeerError;
@@ -44,7 +45,7 @@ pub(crate) async fn run(
         incarnation,
         connection,
     } = dialled;
-    spawn_writer(hub, peer, sender, token);
+    start_writer(hub, peer, sender, token);
     let mut probes = VecDeque::new();
     let mut ticks = tokio::time::interval(hub.config.timings.probe);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -77,15 +78,16 @@ pub(crate) async fn run(
     }
 }
 
-fn spawn_writer(hub: &Hub, peer: &Arc<Peer>, sender: FrameSender, token: &CancellationToken) {
+fn start_writer(hub: &Hub, peer: &Arc<Peer>, sender: FrameSender, token: &CancellationToken) {
     let peer = peer.clone();
     let token = token.clone();
-    hub.spawn("control stream to a peer", async move {
+    hub.start_task(Task::transient("control stream to a peer"), async move {
+        // The connection ends with this task, also after a panic.
+        let _ends = token.clone().drop_guard();
         let ended = token.run_until_cancelled(write(&peer, sender)).await;
         if let Some(Err(error)) = ended {
             tracing::debug!(broker = %peer.id, "control stream ended: {error}");
         }
-        token.cancel();
     });
 }
 

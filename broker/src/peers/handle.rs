@@ -11,6 +11,7 @@ use quorate_protocol::{Blob, BrokerId, ErrorCode, Message, Op, PeerMessage, Requ
 use tokio::sync::watch;
 use tokio::time::Interval;
 
+use crate::metrics::Task;
 use crate::peers::hub::Hub;
 use crate::peers::interface::{
     Channel, HeartbeatFrame, Lane, MessageReceiver, PeerError, RequestHandler, SnapshotServer,
@@ -33,9 +34,18 @@ impl Peers {
     pub fn start(config: Config, endpoint: PeerEndpoint, environment: Environment) -> Self {
         let members = config.members.clone();
         let hub = Arc::new(Hub::new(config, endpoint, environment));
-        hub.spawn("acceptor of peers", accept::run(hub.clone()));
-        hub.spawn("monitor of peers", monitor::watch_reach(hub.clone()));
-        hub.spawn("report of losses", monitor::report_losses(hub.clone()));
+        hub.start_task(
+            Task::essential("acceptor of peers"),
+            accept::run(hub.clone()),
+        );
+        hub.start_task(
+            Task::essential("monitor of peers"),
+            monitor::watch_reach(hub.clone()),
+        );
+        hub.start_task(
+            Task::essential("report of losses"),
+            monitor::report_losses(hub.clone()),
+        );
         let peers = Self(hub);
         peers.set_members(members);
         peers
@@ -68,7 +78,8 @@ impl Peers {
     pub fn set_members(&self, members: Vec<Member>) {
         for peer in self.0.update_members(members) {
             let hub = self.0.clone();
-            self.0.spawn("dialler of a peer", dial::run(hub, peer));
+            self.0
+                .start_task(Task::essential("dialler of a peer"), dial::run(hub, peer));
         }
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_protocol::{Envelope, Kind, LaneOpen, Message};
 use tokio_util::sync::CancellationToken;
 
+use crate::metrics::Task;
 use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
 use crate::peers::interface::{Channel, HeartbeatFrame, Lane, MessageReceiver};
@@ -41,13 +42,14 @@ pub(crate) async fn open(
         sender.set_priority(priority);
         let peer = peer.clone();
         let token = token.clone();
-        hub.spawn("lane to a peer", async move {
+        hub.start_task(Task::transient("lane to a peer"), async move {
+            // The connection ends with this task, also after a panic.
+            let _ends = token.clone().drop_guard();
             let queue = peer.lane(channel, lane);
             let sending = send(number, queue, sender);
             if let Some(Err(error)) = token.run_until_cancelled(sending).await {
                 tracing::debug!(broker = %peer.id, lane = number, "lane ended: {error}");
             }
-            token.cancel();
         });
     }
     Ok(())

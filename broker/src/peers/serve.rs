@@ -13,6 +13,7 @@ use quorate_protocol::{
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use crate::metrics::Task;
 use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
 use crate::peers::interface::{Channel, PeerError};
@@ -48,9 +49,9 @@ impl Streams {
         let (faults, mut fault) = mpsc::channel(1);
         let (replies, outgoing) = mpsc::channel(REPLIES_MAX);
         let streams = Arc::new(self);
-        streams.spawn(&faults, async move { Ok(write(sender, outgoing).await?) });
+        streams.start_stream(&faults, async move { Ok(write(sender, outgoing).await?) });
         let control = streams.clone().serve_control(receiver, replies);
-        streams.spawn(&faults, control);
+        streams.start_stream(&faults, control);
         loop {
             let stream = tokio::select! {
                 stream = connection.accept_stream() => stream,
@@ -63,23 +64,24 @@ impl Streams {
                 let Self { hub, peer, token } = &*one;
                 lanes::receive(hub, peer, token, receiver).await
             };
-            streams.spawn(&faults, lane);
+            streams.start_stream(&faults, lane);
         }
     }
 
-    fn spawn(
+    fn start_stream(
         self: &Arc<Self>,
         faults: &mpsc::Sender<Fault>,
         stream: impl Future<Output = Result<(), Fault>> + Send + 'static,
     ) {
         let token = self.token.clone();
         let faults = faults.clone();
-        self.hub.spawn("stream from a peer", async move {
-            if let Some(Err(fault)) = token.run_until_cancelled(stream).await {
-                // The first fault ends the connection, so later ones are dropped.
-                drop(faults.try_send(fault));
-            }
-        });
+        self.hub
+            .start_task(Task::transient("stream from a peer"), async move {
+                if let Some(Err(fault)) = token.run_until_cancelled(stream).await {
+                    // The first fault ends the connection, so later ones are dropped.
+                    drop(faults.try_send(fault));
+                }
+            });
     }
 
     async fn serve_control(
@@ -131,17 +133,18 @@ impl Streams {
         let answer = handler.answer(self.peer.id, request.op, request.body.into_bytes());
         let token = self.token.clone();
         let replies = replies.clone();
-        self.hub.spawn("request of a peer", async move {
-            let answering = tokio::time::timeout(deadline, answer);
-            let Some(answer) = token.run_until_cancelled(answering).await else {
-                return;
-            };
-            // After its deadline the caller has stopped waiting, so there is no response.
-            if let Ok(answer) = answer {
-                drop(replies.try_send(reply(correlation, answer)));
-            }
-            drop(permit);
-        });
+        self.hub
+            .start_task(Task::transient("request of a peer"), async move {
+                let answering = tokio::time::timeout(deadline, answer);
+                let Some(answer) = token.run_until_cancelled(answering).await else {
+                    return;
+                };
+                // After its deadline the caller has stopped waiting, so there is no response.
+                if let Ok(answer) = answer {
+                    drop(replies.try_send(reply(correlation, answer)));
+                }
+                drop(permit);
+            });
         Ok(())
     }
 
@@ -181,7 +184,7 @@ pub(crate) async fn snapshots(
         let (sender, receiver) = stream?;
         let serving = serve_snapshot(Arc::clone(hub), peer.id, sender, receiver);
         let token = token.clone();
-        hub.spawn("snapshot for a peer", async move {
+        hub.start_task(Task::transient("snapshot for a peer"), async move {
             token.run_until_cancelled(serving).await;
         });
     }

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::ticker;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Task};
 use crate::peers::{Channel, MessageReceiver, Peers};
 use crate::replication::config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};
 use crate::replication::copy_throttle::CopyThrottle;
@@ -253,7 +253,9 @@ impl<M: StateMachine> Replication<M> {
             },
         });
         let stop = core.stop.clone();
-        environment.tracker.spawn(async move {
+        // A shard that panics fails its volume, which ends the broker.
+        let metrics = core.io.metrics();
+        metrics.start_task(&environment.tracker, Task::transient("shard"), async move {
             task.run(stop).await;
             ended.send_replace(true);
         });

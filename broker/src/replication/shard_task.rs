@@ -240,7 +240,6 @@ impl<M: StateMachine> Drop for ShardTask<M> {
     /// it stops the broker.
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.parts.io.metrics().panics.increment();
             self.parts.io.fail(Poison::of_panic("the task of a shard"));
         }
     }

@@ -38,7 +38,7 @@ impl Session {
             end = control.run() => end,
             () = self.wait_for_expiry() => SessionEnd::Expired(self.expiry_reason()),
             refusal = self.access_withdrawn() => SessionEnd::Expired(refusal),
-            refusal = self.holds_up_readers() => SessionEnd::Expired(refusal),
+            refusal = self.memory_recalled() => SessionEnd::Expired(refusal),
             () = self.service().cut_off() => SessionEnd::Expired(Service::cut_off_refusal()),
         };
         self.close(end);
@@ -49,7 +49,7 @@ impl Session {
     async fn accept_streams(self: &Arc<Self>) -> ConnectionLost {
         loop {
             match self.accept_stream().await {
-                Ok(stream) => self.spawn(Arc::clone(self).serve_stream(stream)),
+                Ok(stream) => self.start_task(Arc::clone(self).serve_stream(stream)),
                 Err(lost) => return lost,
             }
         }
@@ -77,7 +77,7 @@ impl Session {
     /// abandoned would then be sent whole, and compete with its retry.
     fn reset_when_stopped(self: &Arc<Self>, mut sender: FrameSender) {
         let session = Arc::clone(self);
-        self.spawn(async move {
+        self.start_task(async move {
             let stopped = tokio::select! {
                 biased;
                 stopped = sender.stopped() => stopped,

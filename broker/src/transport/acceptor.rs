@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use quinn::{Endpoint, Incoming};
+use quorate_net::connecting::backs_off;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
+use crate::metrics::Task;
 use crate::transport::admission::{
-    Admission, HandshakeGuard, HandshakeLimiter, IgnoreReason, WaitingAttempts,
+    Admission, HandshakeGuard, HandshakeLimiter, ShedReason, WaitingAttempts,
 };
 use crate::transport::endpoint::AcceptConfigs;
 use crate::transport::handshake::Handshaker;
@@ -32,8 +34,14 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Runs until the endpoint is closed.
-    pub(crate) async fn run(mut self) {
+    /// Starts the task, which runs until the endpoint is closed.
+    pub(crate) fn start(self) {
+        let metrics = Arc::clone(&self.handshaker.metrics.metrics);
+        let tracker = self.tracker.clone();
+        metrics.start_task(&tracker, Task::essential("acceptor"), self.run());
+    }
+
+    async fn run(mut self) {
         let mut waiting = WaitingAttempts::new();
         while let Some(first) = self.endpoint.accept().await {
             self.handle(first).await;
@@ -49,8 +57,7 @@ impl Acceptor {
             waiting.push(now, arrived?);
         }
         while let Some(surplus) = waiting.pop_surplus(now) {
-            self.handshaker.metrics.handle_ignored(IgnoreReason::Busy);
-            surplus.ignore();
+            self.shed(surplus, ShedReason::Busy);
         }
         waiting.pop_newest()
     }
@@ -74,15 +81,23 @@ impl Acceptor {
                     error.into_incoming().ignore();
                 }
             }
-            Admission::Ignore(reason) => {
-                self.handshaker.metrics.handle_ignored(reason);
-                // The source gets no answer, so only the log can name the limit.
-                if reason == IgnoreReason::Rate {
+            Admission::Shed(reason) => {
+                // A refusal carries no text, so only the log can tell the limits apart.
+                if reason == ShedReason::Rate {
                     let (log, plane) = (&self.handshaker.refusals, self.handshaker.plane);
                     log.log(now, plane, incoming.remote_address(), &HandshakeError::Rate);
                 }
-                incoming.ignore();
+                self.shed(incoming, reason);
             }
+        }
+    }
+
+    fn shed(&self, incoming: Incoming, reason: ShedReason) {
+        self.handshaker.metrics.handle_shed(reason);
+        if backs_off(&incoming.orig_dst_cid()) {
+            incoming.refuse();
+        } else {
+            incoming.ignore();
         }
     }
 
@@ -92,7 +107,8 @@ impl Acceptor {
         let handshaker = self.handshaker.clone();
         let sender = self.sender.clone();
         let counted = handshaker.metrics.handshake_begins();
-        self.tracker.spawn(async move {
+        let metrics = &self.handshaker.metrics.metrics;
+        metrics.start_task(&self.tracker, Task::transient("handshake"), async move {
             match handshaker.complete(incoming, config).await {
                 // Fails only after the listener was dropped.
                 Ok(connection) => drop(sender.send(connection).await),

@@ -168,6 +168,7 @@ pub(crate) fn bind(spec: &EndpointSpec<'_>, parts: EndpointParts) -> io::Result<
     let runtime = Arc::new(TrackedRuntime {
         handle: tokio::runtime::Handle::current(),
         tracker: parts.tracker,
+        metrics: parts.metrics,
         cancel: parts.cancel,
     });
     let socket = parts.socket.open(runtime.as_ref())?;

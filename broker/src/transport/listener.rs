@@ -93,9 +93,9 @@ impl Listener {
                 metrics,
             }),
             sender,
-            tracker: tracker.clone(),
+            tracker,
         };
-        tracker.spawn(acceptor.run());
+        acceptor.start();
         Ok(Self {
             endpoint: bound.endpoint,
             closing: bound.closing,

@@ -193,9 +193,9 @@ impl PeerEndpoint {
                 metrics: Arc::clone(&metrics),
             }),
             sender,
-            tracker: tracker.clone(),
+            tracker,
         };
-        tracker.spawn(acceptor.run());
+        acceptor.start();
         Ok(Self {
             ports: SourcePorts::new(bound.endpoint, bound.address.ip(), sockets, bound.runtime),
             routes,

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
+use crate::metrics::{Metrics, Task};
 use crate::transport::timer::ConnectionTimer;
 
 /// A tokio runtime, with every task of the engine on `tracker`. `cancel` ends all of them.
@@ -22,6 +23,7 @@ use crate::transport::timer::ConnectionTimer;
 pub(crate) struct TrackedRuntime {
     pub(crate) handle: Handle,
     pub(crate) tracker: TaskTracker,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) cancel: CancellationToken,
 }
 
@@ -35,7 +37,11 @@ impl Runtime for TrackedRuntime {
         // its lock.
         let cancel = self.cancel.child_token();
         let task = cancel.run_until_cancelled_owned(future);
-        self.tracker.spawn_on(task, &self.handle);
+
+        // The end of an endpoint is noticed where its connections are accepted.
+        let _runtime = self.handle.enter();
+        self.metrics
+            .start_task(&self.tracker, Task::transient("QUIC"), task);
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -80,6 +86,7 @@ mod tests {
         let runtime = TrackedRuntime {
             handle: Handle::current(),
             tracker: tracker.clone(),
+            metrics: Arc::default(),
             cancel: cancel.clone(),
         };
         let socket = Arc::new(());

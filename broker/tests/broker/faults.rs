@@ -15,6 +15,7 @@ use quorate_storage::{Crash, SimulatedStorage, Storage};
 use quorate_tests::eventually;
 
 use crate::client::{Producer, create};
+use crate::read_gate::ReadGate;
 use crate::world::{Site, runtime};
 
 /// The environment of the machine, with a disk in memory.
@@ -68,6 +69,20 @@ async fn panic_closes_only_its_own_connection() {
     let mut producer = other.producer(topic).await;
     assert_eq!(producer.publish(&["alive"]).await, 0);
     other.create_topic("more").await;
+}
+
+/// The task that watches for fatal failures also probes the disk.
+#[quorate_tests::test]
+async fn panic_of_an_essential_task_ends_the_broker() {
+    let site = Site::new();
+    let gate = Arc::new(ReadGate::default());
+    let mut environment = site.environment();
+    environment.storage = gate.wrap(environment.storage);
+    let starting = Broker::start(site.config(), InitMode::Init, environment);
+    let broker = starting.await.unwrap();
+
+    gate.panics.store(true, Ordering::Relaxed);
+    assert_eq!(broker.failed().await, Exit::EndpointDied);
 }
 
 #[quorate_tests::test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 use quorate_storage::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
@@ -15,6 +15,8 @@ pub(crate) struct ReadGate {
     logs: Mutex<BTreeSet<PathBuf>>,
     logs_max: Mutex<Option<usize>>,
     released: Condvar,
+    /// Each task that asks for a read panics.
+    pub(crate) panics: AtomicBool,
 }
 
 /// Holds a start back until it is dropped, which also happens if a test fails.
@@ -84,6 +86,8 @@ impl Storage for Counted<dyn Storage> {
     }
 
     fn submit(&self, lane: IoPool, work: Work) {
+        let panics = lane == IoPool::Read && self.1.panics.load(Ordering::Relaxed);
+        assert!(!panics, "a panic that a test asked for");
         self.0.submit(lane, work);
     }
 

@@ -58,6 +58,7 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
             "start the broker on the original directory; if that is lost, empty this one and run `quorate cluster replace`, \
              then `quorate cluster rejoin` on this host; or use --accept-copy if it acknowledged nothing after the copy was made",
         ),
+        StartError::TaskFailed(_) => broker_failed(quorate_broker::Exit::EndpointDied).with_cause(message),
         StartError::DataDir(_) | StartError::Io { .. } => Failure::local(message)
             .with_help("repair the directory in the message, or set another node.data_dir"),
         _ => Failure::local(message)
@@ -74,7 +75,7 @@ pub(super) fn broker_failed(exit: quorate_broker::Exit) -> Failure {
         ),
         quorate_broker::Exit::EndpointDied => (
             Exit::EndpointDied,
-            "the network endpoint failed",
+            "a network endpoint or an essential task failed",
             "start the broker again, and report the error with its log",
         ),
         quorate_broker::Exit::MetadataHalted => (

@@ -9,25 +9,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
-use tokio_util::task::TaskTracker;
+
+use crate::tasks::GatewayTasks;
 
 /// Runs in the task of its caller, and gets a task of its own only when that drops it.
 pub(crate) struct Publication<T: Send + 'static> {
     work: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
     is_accepted: Arc<AtomicBool>,
-    tracker: TaskTracker,
+    tasks: GatewayTasks,
 }
 
 impl<T: Send + 'static> Publication<T> {
     pub(crate) fn new(
-        tracker: TaskTracker,
+        tasks: GatewayTasks,
         is_accepted: Arc<AtomicBool>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Self {
         Self {
             work: Some(Box::pin(work)),
             is_accepted,
-            tracker,
+            tasks,
         }
     }
 }
@@ -51,9 +52,9 @@ impl<T: Send + 'static> Drop for Publication<T> {
         // Without a runtime, the producer has ended too.
         if let Some(work) = self.work.take()
             && self.is_accepted.load(Ordering::Relaxed)
-            && let Ok(runtime) = Handle::try_current()
+            && Handle::try_current().is_ok()
         {
-            self.tracker.spawn_on(work, &runtime);
+            self.tasks.start_transient("HTTP publish", work);
         }
     }
 }
@@ -68,7 +69,7 @@ mod tests {
             let (done, outcome) = tokio::sync::oneshot::channel();
             let work = async { done.send(()) };
             drop(Publication::new(
-                TaskTracker::new(),
+                GatewayTasks::new(|_, _| {}),
                 Arc::new(is_accepted.into()),
                 work,
             ));

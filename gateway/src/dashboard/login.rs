@@ -129,7 +129,8 @@ async fn logout(State(app): State<App>, caller: Caller) -> Result<Response, Prob
     let now = app.clock().wall();
     let ended = login.clone();
     let in_directory = app
-        .tracker()
+        .tasks()
+        .tracker
         .spawn_blocking(move || storing.logouts().add(&ended, now));
     let in_cluster = app
         .host()

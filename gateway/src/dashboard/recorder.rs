@@ -41,12 +41,13 @@ impl ActivityRecorder {
     pub(crate) fn start(app: &App) -> Arc<Self> {
         let recorder = Arc::<Self>::default();
         let (recording, state) = (Arc::clone(&recorder), app.clone());
-        app.tracker().spawn(async move {
-            state
-                .stop()
-                .run_until_cancelled(Box::pin(recording.record(&state)))
-                .await;
-        });
+        app.tasks()
+            .start_background("charts of the dashboard", async move {
+                state
+                    .stop()
+                    .run_until_cancelled(Box::pin(recording.record(&state)))
+                    .await;
+            });
         recorder
     }
 

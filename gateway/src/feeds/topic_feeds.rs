@@ -15,7 +15,6 @@ use quorate_net::memory::{MemoryAccount, Purpose};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::clock::GatewayClock;
 use crate::config::Limits;
@@ -26,6 +25,7 @@ use crate::feeds::positions::Positions;
 use crate::feeds::ring::{EventRing, QueueLimit, RingContent};
 use crate::memory::record_bytes;
 use crate::problem::Problem;
+use crate::tasks::GatewayTasks;
 
 /// How many records are taken from a subscription at a time.
 const BATCH_RECORDS_MAX: usize = 1024;
@@ -54,7 +54,7 @@ pub(crate) struct TopicFeeds {
     pub(super) client: Client,
     pub(super) clock: GatewayClock,
     pub(super) account: MemoryAccount,
-    tracker: TaskTracker,
+    tasks: GatewayTasks,
     stop: CancellationToken,
     feeds_by_topic: Mutex<FeedMap>,
     listeners_max: Option<u32>,
@@ -71,7 +71,7 @@ impl TopicFeeds {
     pub(crate) fn new(
         client: Client,
         clock: GatewayClock,
-        tracker: &TaskTracker,
+        tasks: &GatewayTasks,
         stop: &CancellationToken,
         limits: &Limits,
         account: &MemoryAccount,
@@ -81,7 +81,7 @@ impl TopicFeeds {
             client,
             clock,
             account: account.clone(),
-            tracker: tracker.clone(),
+            tasks: tasks.clone(),
             stop: stop.clone(),
             feeds_by_topic: Mutex::default(),
             listeners_max: limits.subscribers_per_topic_max,
@@ -218,7 +218,7 @@ impl TopicFeeds {
         let feed = TopicFeed::new(name, position.topic(), ring);
         let feed = Arc::new(feed);
         let task = Arc::clone(self).run_feed(Arc::clone(&feed), format, records);
-        self.tracker.spawn(task);
+        self.tasks.start_background("HTTP feed of a topic", task);
         Ok(feed)
     }
 

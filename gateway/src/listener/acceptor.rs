@@ -77,9 +77,11 @@ impl Acceptor {
             return;
         };
         let handler = Arc::clone(&self.handler);
-        self.handler.tracker.spawn(async move {
-            handler.serve(stream, address, counted, memory).await;
-            drop(slot);
-        });
+        self.handler
+            .tasks
+            .start_transient("HTTP connection", async move {
+                handler.serve(stream, address, counted, memory).await;
+                drop(slot);
+            });
     }
 }

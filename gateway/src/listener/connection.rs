@@ -17,7 +17,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::host::Host;
 use crate::listener::client_certificate::ClientCertificate;
@@ -27,6 +26,7 @@ use crate::listener::tls::GatewayTls;
 use crate::listener::tunnel::{RequestedTunnel, TunnelRelay};
 use crate::listener::write_timeout::WriteTimeout;
 use crate::memory::connection::TcpMemory;
+use crate::tasks::GatewayTasks;
 
 /// How long a TLS handshake may take, with the request of a tunnel.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ pub(crate) struct ConnectionHandler {
     /// `None`: tunnels are refused like any unknown protocol.
     pub(crate) relay: Option<TunnelRelay>,
     pub(crate) router: Router,
-    pub(crate) tracker: TaskTracker,
+    pub(crate) tasks: GatewayTasks,
     pub(crate) stop: CancellationToken,
 }
 

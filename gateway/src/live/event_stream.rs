@@ -91,7 +91,7 @@ pub(crate) async fn events(
     let watching = app.clone();
     let caller = caller.clone();
     let topics = [topic.to_owned()];
-    app.tracker().spawn(async move {
+    app.tasks().start_transient("event stream", async move {
         let withdrawn = tokio::select! {
             () = task.run() => return,
             () = stop.cancelled() => return,

@@ -402,7 +402,7 @@ async fn accept(
         .producers()
         .accept(&caller, &topic, ack, message.clone())
         .await?;
-    let tracker = app.tracker().clone();
+    let tasks = app.tasks().clone();
     let receipt = async move {
         let _held = (turn, permit);
         match accepted.await {
@@ -424,6 +424,6 @@ async fn accept(
             receipt => receipt,
         }
     };
-    let receipt = Publication::new(tracker, Arc::new(AtomicBool::new(true)), receipt);
+    let receipt = Publication::new(tasks, Arc::new(AtomicBool::new(true)), receipt);
     Ok(Started::Accepted(id, Box::pin(receipt)))
 }

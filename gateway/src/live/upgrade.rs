@@ -49,7 +49,7 @@ pub(super) async fn socket(
     }
     let upgrade = hyper::upgrade::on(&mut request);
     let session_app = app.clone();
-    app.tracker().spawn(async move {
+    app.tasks().start_transient("WebSocket", async move {
         match upgrade.await {
             Ok(stream) => {
                 let session = Session::new(session_app, caller, address, TokioIo::new(stream));

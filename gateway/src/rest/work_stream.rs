@@ -113,7 +113,7 @@ pub(super) async fn stream(
     let (sender, receiver) = mpsc::channel(1);
     let watching = app.clone();
     let stop = app.stop().clone();
-    app.tracker().spawn(async move {
+    app.tasks().start_transient("stream of jobs", async move {
         let _counted = counted;
         let withdrawn = tokio::select! {
             // A disconnect cannot be distinguished from a crash of the caller, so it counts as one.

@@ -25,6 +25,8 @@ pub(super) struct Condition {
     pub(super) behind: Duration,
     pub(super) is_busy: bool,
     pub(super) audit_log_fails: bool,
+    /// The task that watches the audit log panics.
+    pub(super) audit_log_panics: bool,
     pub(super) used_percent: u64,
     /// The disk is found to be nearly full when a replica is created.
     pub(super) fills_up: bool,
@@ -79,7 +81,9 @@ impl AuditLog for Machine {
     fn write(&self, _: AuditEvent) {}
 
     fn has_failed(&self) -> bool {
-        self.condition.lock().audit_log_fails
+        let condition = self.condition.lock();
+        assert!(!condition.audit_log_panics, "a panic that a test asked for");
+        condition.audit_log_fails
     }
 }
 

@@ -12,6 +12,7 @@ mod one_broker;
 mod open_files;
 mod several_brokers;
 mod suspicion;
+mod tasks;
 mod years;
 
 use std::cell::RefCell;
@@ -151,9 +152,11 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(open_files::low_limit(&walk)),
         Box::pin(disk::only_disk_is_slow(&walk)),
         Box::pin(memory::too_many_clients(&walk)),
+        Box::pin(memory::partitions_fill_the_account(&walk)),
         Box::pin(years::old_ca(&walk)),
         Box::pin(years::replaced_ca(&walk)),
         Box::pin(behind::lost_majority(&walk)),
+        Box::pin(tasks::background_task_panics(&walk)),
     );
     assert_eq!(walk.0.into_inner(), codes);
 }

@@ -20,7 +20,7 @@ use crate::consumer_groups::release::side_effects::MemberHistory;
 use crate::consumer_groups::runtime::dispatcher::{Dispatcher, Input};
 use crate::consumer_groups::runtime::used_topics::UsedTopics;
 use crate::metadata::{ConsumerGroup, Metadata, MetadataError};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Task};
 use crate::partition::cursors::CursorChange;
 use crate::partition::{ChangeCursor, Partition, Registry};
 
@@ -130,15 +130,16 @@ impl ConsumerGroups {
     }
 
     /// Runs a task until it returns or the broker stops.
-    pub(in crate::consumer_groups) fn spawn(
+    pub(in crate::consumer_groups) fn start_task(
         &self,
-        name: &'static str,
-        task: impl Future<Output = ()> + Send + 'static,
+        task: Task,
+        work: impl Future<Output = ()> + Send + 'static,
     ) {
         let parts = &self.shared.parts;
         let stop = parts.stop.clone();
-        let task = parts.metrics.watch_task(name, task);
-        parts.tracker.spawn(stop.run_until_cancelled_owned(task));
+        parts
+            .metrics
+            .start_task(&parts.tracker, task, stop.run_until_cancelled_owned(work));
     }
 
     /// Whether a group deletes the finished records of a topic, now or as soon as an authorized
@@ -217,7 +218,7 @@ impl ConsumerGroups {
         let (inputs, received) = mpsc::channel(INPUTS_MAX);
         dispatchers.insert(group.id, inputs.clone());
         let dispatcher = Dispatcher::new(self.clone(), Arc::clone(group), received);
-        self.spawn("consumer group", dispatcher.run());
+        self.start_task(Task::transient("consumer group"), dispatcher.run());
         inputs
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::settings::Environment;
 use crate::metadata::state::topology::{Topic, Topology};
-use crate::metrics::{Metrics, float};
+use crate::metrics::{Metrics, Task, float};
 use crate::quotas::{
     StorageAccount, TopicQuota, TopicQuotaTable, counted_bytes_max, owner, topic_quota_name,
 };
@@ -69,13 +69,7 @@ impl StorageMeter {
             metrics: Arc::clone(&environment.metrics),
             last: Mutex::default(),
         });
-        let running = environment
-            .stop
-            .clone()
-            .run_until_cancelled_owned(Arc::clone(&meter).run());
-        environment
-            .tracker
-            .spawn(environment.metrics.watch_task("storage meter", running));
+        environment.start_task(Task::background("storage meter"), Arc::clone(&meter).run());
         meter
     }
 

@@ -28,6 +28,7 @@ use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::stalls::{Behind, Stalls};
 use crate::metadata::settings::LocalStatus;
 use crate::metadata::state::limits::to_u32;
+use crate::metrics::{Metrics, Task};
 use crate::partition::phase::BrokerPhase;
 use crate::partition::{ChangeCursor, Partition};
 use crate::peers::Reach;
@@ -61,6 +62,7 @@ pub(crate) struct StatusReporter {
     /// Whether this broker's metadata is up to date.
     pub(crate) current: Arc<AtomicBool>,
     pub(crate) tracker: TaskTracker,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) history: ReportHistory,
 }
 
@@ -360,7 +362,8 @@ impl StatusReporter {
     fn send_request(&self, to: BrokerId, op: Op, body: Bytes) {
         if let Some(peers) = &self.proposer.directory().peers {
             let asked = peers.request(to, op, body, ANSWER_TIME_MAX);
-            self.tracker.spawn(async move { drop(asked.await) });
+            self.metrics
+                .start_task(&self.tracker, Task::transient("status report"), asked);
         }
     }
 

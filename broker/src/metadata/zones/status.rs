@@ -13,6 +13,7 @@ use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::describe::holders;
 use crate::metadata::settings::Environment;
 use crate::metadata::state::topology::Topology;
+use crate::metrics::Task;
 
 /// Interval between checks of the zone rule.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -131,17 +132,13 @@ impl ZoneWatch {
         });
         let checking = Arc::clone(&watch);
         let clock = Arc::clone(&environment.clock);
-        let checks = environment.metrics.watch_task("zone checks", async move {
+        environment.start_task(Task::background("zone checks"), async move {
             loop {
                 tokio::time::sleep(INTERVAL).await;
                 let found = checking.find_violation().await;
                 checking.violation.lock().update(found, clock.monotonic());
             }
         });
-        let stop = environment.stop.clone();
-        environment
-            .tracker
-            .spawn(stop.run_until_cancelled_owned(checks));
         watch
     }
 

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics;
+use crate::metrics::Task;
 use crate::peers::{BoxFuture, SnapshotServer};
 use crate::replication::config::ReplicationConfig;
 use crate::replication::copy_throttle::CopyThrottle;
@@ -137,6 +138,12 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         self.groups.lock().get(&group).cloned()
     }
 
+    /// After a panic, the replica may wait for the end of its transfer until a restart.
+    fn start_task(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let metrics = self.parts.io.metrics();
+        metrics.start_task(&self.parts.tracker, Task::background(name), work);
+    }
+
     /// Starts to fetch a snapshot, unless the same transfer is in progress.
     pub(in crate::replication) fn install(self: &Arc<Self>, install: Install) {
         let Some(transfer) = self.transfer(install.group) else {
@@ -147,7 +154,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             return;
         };
         let transfers = Arc::clone(self);
-        self.parts.tracker.spawn(async move {
+        self.start_task("download of a snapshot", async move {
             transfers.fetch(&transfer, install, &stop).await;
             drop(token);
         });
@@ -163,7 +170,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             return;
         };
         let transfers = Arc::clone(self);
-        self.parts.tracker.spawn(async move {
+        self.start_task("removal of a snapshot", async move {
             transfers.discard(&transfer, guard).await;
             drop(token);
         });
@@ -181,7 +188,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             return self.swapped(install, false);
         };
         let transfers = Arc::clone(self);
-        self.parts.tracker.spawn(async move {
+        self.start_task("installation of a snapshot", async move {
             transfers.swap_files(&transfer, arrived, guard, swap).await;
             drop(token);
         });

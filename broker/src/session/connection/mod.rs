@@ -13,6 +13,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::Party;
 use quorate_protocol::internal::levels::SPOOLS_LEVEL;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::{AuditedRequester, Principal, PrincipalKey, Requester};
+use crate::metrics::Task;
 use crate::session::connection::access::GrantedAccess;
 use crate::session::connection::lifetime::Lifetime;
 use crate::session::service::Service;
@@ -71,6 +73,8 @@ pub(crate) struct Session {
     caller: Option<Principal>,
     /// The key of the caller, or else of the principal.
     identity_key: PrincipalKey,
+    /// It stays the same when the connection moves to another address.
+    party: Party,
     budget: Arc<CreditBudget>,
     /// The tasks of all streams but the control stream.
     streams: TaskTracker,
@@ -119,6 +123,7 @@ impl Session {
         Arc::new(Self {
             principal,
             identity_key: principal,
+            party: Party::at(connection.remote()),
             budget: CreditBudget::new(service.limits().connection_credit_bytes.get()),
             service,
             connection: Arc::new(connection),
@@ -141,6 +146,7 @@ impl Session {
             params: Arc::clone(&self.params),
             principal: self.principal,
             identity_key: caller.key(),
+            party: self.party,
             caller: Some(caller),
             budget: Arc::clone(&self.budget),
             streams: self.streams.clone(),
@@ -202,15 +208,20 @@ impl Session {
 
     /// Runs a task for the client. The session ends only after all of its tasks have. A panic in
     /// the task closes this connection and no other one.
-    pub(crate) fn spawn(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn start_task(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         let session = Arc::clone(self);
         // Without the box, the task would have the memory of `work` twice: as a capture and as an
         // awaited future.
         let work = Box::pin(work);
-        self.streams.spawn(async move {
-            let _guard = PanicGuard(&session);
-            work.await;
-        });
+        let metrics = self.service.metrics().catalogue();
+        metrics.start_task(
+            &self.streams,
+            Task::transient("stream or request"),
+            async move {
+                let _guard = PanicGuard(&session);
+                work.await;
+            },
+        );
     }
 
     /// A guard for the connection's own task: closes the connection when the task panics.
@@ -530,7 +541,6 @@ pub(crate) struct PanicGuard<'a>(&'a Session);
 impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.service.metrics().handle_panic();
             let session = self.0.params.id;
             tracing::error!(%session, "a task of this connection panicked; closing the connection");
             let text = "internal error, see the broker's log";

@@ -154,7 +154,7 @@ impl Control {
         self.running += 1;
         let session = Arc::clone(&self.session);
         let reply = self.reply.clone();
-        self.session.spawn(async move {
+        self.session.start_task(async move {
             let answer = || requests::answer(&session, &request);
             let answer = session.counted_reply(answer).await;
             // The queue holds a reply for each running request, so this fails only after a

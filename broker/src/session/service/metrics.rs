@@ -128,8 +128,8 @@ impl SessionMetrics {
         self.metrics.quic_rtt_seconds.observe_duration(round_trip);
     }
 
-    /// Counts a panic in a task of a connection.
-    pub(crate) fn handle_panic(&self) {
-        self.metrics.panics.increment();
+    /// The metrics of the whole broker.
+    pub(crate) const fn catalogue(&self) -> &Arc<Metrics> {
+        &self.metrics
     }
 }
