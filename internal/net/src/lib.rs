@@ -14,6 +14,8 @@ mod capped_socket;
 mod chain;
 mod chain_causes;
 mod congestion;
+#[doc(hidden)]
+pub mod connecting;
 mod handshake;
 mod joining_socket;
 mod jumbo;

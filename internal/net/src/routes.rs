@@ -5,9 +5,10 @@
 //! * All addresses are tried, the one that worked last first.
 //! * Until the usual source port has reached a name, later attempts use a new port as well. A NAT
 //!   or a router may have a dead path for one pair of ports, which retries would keep alive.
+//! * Why an address is silent is found out once, and then only now and then.
 
 use std::collections::BTreeMap;
-use std::future::pending;
+use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::{fmt, io, mem};
 
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -26,6 +27,8 @@ use crate::unreached::{Cause, Unreached, probe};
 const STAGGER: Duration = Duration::from_millis(100);
 /// How long the usual port is tried alone, unless a quarter of the time limit is less.
 const USUAL_PORT_ALONE: Duration = Duration::from_millis(500);
+/// The result of a probe explains this many further attempts. A probe is larger than an attempt.
+const CAUSE_USES_MAX: u32 = 32;
 
 /// A lookup in progress.
 pub type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
@@ -60,6 +63,7 @@ pub enum DialFailure<E> {
 pub struct NameDialer {
     resolver: Resolver,
     probes: bool,
+    tries_new_ports: bool,
     stagger: Duration,
     names: Mutex<BTreeMap<String, KnownName>>,
 }
@@ -81,6 +85,8 @@ struct KnownName {
     lookup_failure: Option<String>,
     /// Whether an attempt has begun since the usual port last gave a connection.
     doubts_usual_port: bool,
+    /// What probes have found since the last answer, and how often that was used.
+    causes: BTreeMap<SocketAddr, (Cause, u32)>,
 }
 
 impl KnownName {
@@ -91,10 +97,18 @@ impl KnownName {
             Ok(found) => {
                 let earlier = mem::replace(&mut self.addresses, found);
                 self.prefer(earlier.first().copied());
+                self.causes
+                    .retain(|address, _| self.addresses.contains(address));
                 None
             }
             Err(why) => Some(why),
         };
+    }
+
+    fn reuse_cause(&mut self, address: SocketAddr) -> Option<Cause> {
+        let (cause, uses) = self.causes.get_mut(&address)?;
+        *uses = uses.saturating_add(1);
+        (*uses <= CAUSE_USES_MAX).then(|| cause.clone())
     }
 
     fn prefer(&mut self, first: Option<SocketAddr>) {
@@ -124,6 +138,7 @@ impl NameDialer {
         Self {
             resolver: Arc::new(system_lookup),
             probes,
+            tries_new_ports: true,
             stagger: STAGGER,
             names: Mutex::default(),
         }
@@ -140,6 +155,21 @@ impl NameDialer {
     #[must_use]
     pub fn with_stagger(self, stagger: Duration) -> Self {
         Self { stagger, ..self }
+    }
+
+    /// Makes one attempt for each address, for a caller that chooses its source ports itself.
+    #[must_use]
+    pub fn with_one_port(self) -> Self {
+        Self {
+            tries_new_ports: false,
+            ..self
+        }
+    }
+
+    /// How many addresses the last lookup of this name has found.
+    #[must_use]
+    pub fn address_count(&self, name: &str) -> usize {
+        self.with(name, |known| known.addresses.len())
     }
 
     /// Lets the next dial begin at another address than this one, whose connection was unusable.
@@ -181,6 +211,25 @@ impl NameDialer {
         limit: Duration,
         connect: impl Fn(SocketAddr, SourcePort) -> io::Result<Attempt>,
     ) -> Result<T, DialFailure<E>> {
+        let connect = |address, port| Ok(connect(address, port)?.map_ok(|done| ready(Ok(done))));
+        self.dial_in_steps(name, limit, connect).await
+    }
+
+    /// Like [`Self::dial`], but `limit` applies only until an address answers. The attempt then
+    /// returns its remaining work, which must have a limit of its own.
+    ///
+    /// # Errors
+    /// As for [`Self::dial`].
+    pub async fn dial_in_steps<T, E, Rest, Attempt>(
+        &self,
+        name: &str,
+        limit: Duration,
+        connect: impl Fn(SocketAddr, SourcePort) -> io::Result<Attempt>,
+    ) -> Result<T, DialFailure<E>>
+    where
+        Attempt: Future<Output = Result<Rest, E>>,
+        Rest: Future<Output = Result<T, E>>,
+    {
         let mut lookup = pin!(self.look_up(name).fuse());
         let is_late = if self.addresses(name).is_empty() {
             lookup.as_mut().await;
@@ -189,9 +238,9 @@ impl NameDialer {
             timeout(STAGGER, lookup.as_mut()).await.is_err()
         };
         let new_port = self.with(name, |known| {
-            mem::replace(&mut known.doubts_usual_port, true)
+            mem::replace(&mut known.doubts_usual_port, true) && self.tries_new_ports
         });
-        let attempt = |address| self.try_address(address, limit, new_port, &connect);
+        let attempt = |address| self.try_address(name, address, limit, new_port, &connect);
         let first = self.addresses(name);
         let later = async {
             // The wait is bounded, so that the known addresses are soon tried again.
@@ -213,13 +262,18 @@ impl NameDialer {
         })
     }
 
-    async fn try_address<T, E, Attempt: Future<Output = Result<T, E>>>(
+    async fn try_address<T, E, Rest, Attempt>(
         &self,
+        name: &str,
         address: SocketAddr,
         limit: Duration,
         new_port: bool,
         connect: &impl Fn(SocketAddr, SourcePort) -> io::Result<Attempt>,
-    ) -> Result<Reached<T>, Miss<E>> {
+    ) -> Result<Reached<T>, Miss<E>>
+    where
+        Attempt: Future<Output = Result<Rest, E>>,
+        Rest: Future<Output = Result<T, E>>,
+    {
         let usual = connect(address, SourcePort::Usual)
             .map_err(|error| Miss::Unreached(address, Cause::Socket(error.to_string())))?;
         let new = async {
@@ -235,8 +289,16 @@ impl NameDialer {
             if !self.probes {
                 return Cause::Silence;
             }
+            if let Some(cause) = self.with(name, |known| known.reuse_cause(address)) {
+                return cause;
+            }
+
             sleep(limit / 2).await;
-            probe(address, limit / 2).await
+            let cause = probe(address, limit / 2).await;
+            self.with(name, |known| {
+                known.causes.insert(address, (cause.clone(), 0))
+            });
+            cause
         };
         let silence = async { tokio::join!(cause, sleep(limit)).0 };
         let (ended, port) = tokio::select! {
@@ -245,8 +307,11 @@ impl NameDialer {
             ended = new, if new_port => (ended, SourcePort::New),
             cause = silence => return Err(Miss::Unreached(address, cause)),
         };
+        self.with(name, |known| known.causes.remove(&address));
+
+        let rest = ended.map_err(Miss::Attempt)?;
         Ok(Reached {
-            connection: ended.map_err(Miss::Attempt)?,
+            connection: rest.await.map_err(Miss::Attempt)?,
             address,
             port,
         })
@@ -513,13 +578,36 @@ mod tests {
         );
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn probe_is_repeated_only_rarely_or_after_an_answer() {
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let name = silent.local_addr().unwrap().to_string();
+        silent.set_nonblocking(true).unwrap();
+        let routes = NameDialer::new(true);
+        let is_probed = async || {
+            let connect = |_, _| Ok(pending::<Result<(), ()>>());
+            routes.dial(&name, LIMIT, connect).await.unwrap_err();
+            std::iter::from_fn(|| silent.recv(&mut [0; 2_000]).ok()).count() > 0
+        };
+
+        assert!(is_probed().await);
+        for _ in 0..CAUSE_USES_MAX {
+            assert!(!is_probed().await);
+        }
+        assert!(is_probed().await);
+
+        let answer = |_, _| Ok(ready(Ok::<(), ()>(())));
+        routes.dial(&name, LIMIT, answer).await.unwrap();
+        assert!(is_probed().await);
+    }
+
     #[tokio::test]
     async fn avoided_addresses_take_turns() {
         let all = [2, 1, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let resolver = move |_| -> Lookup { Box::pin(std::future::ready(Ok(all.to_vec()))) };
+        let resolver = move |_| -> Lookup { Box::pin(ready(Ok(all.to_vec()))) };
         let routes = NameDialer::new(false).with_resolver(Arc::new(resolver));
         for port in [2, 3, 1, 2] {
-            let connect = |address, _| Ok(std::future::ready(Ok::<SocketAddr, ()>(address)));
+            let connect = |address, _| Ok(ready(Ok::<SocketAddr, ()>(address)));
             let reached = routes.dial("name:1", STAGGER, connect).await.unwrap();
             assert_eq!(reached.port(), port);
             routes.avoid("name:1", reached);
