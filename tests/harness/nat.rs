@@ -1,8 +1,9 @@
-//! A NAT on loopback in front of one UDP address, whose flows can die or change their ports.
+//! A NAT on loopback in front of one UDP address, whose flows can die, lag or change ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
@@ -10,6 +11,8 @@ use tokio::task::JoinSet;
 
 /// The bit of a QUIC packet's first byte that only the packets of a handshake have.
 const LONG_HEADER: u8 = 0x80;
+/// Of IPv4 and UDP.
+const HEADER_BYTES: usize = 28;
 
 /// Forwards datagrams from a port of its own for each sender. It stops when this is dropped.
 #[derive(Debug)]
@@ -26,6 +29,9 @@ struct FlowTable {
     dead: BTreeSet<SocketAddr>,
     /// The senders whose handshakes were dropped; `None` while handshakes pass.
     blocked: Option<BTreeSet<SocketAddr>>,
+    is_cut: bool,
+    delay: Duration,
+    offered_bytes: usize,
 }
 
 impl Nat {
@@ -60,6 +66,24 @@ impl Nat {
         table.dead.extend(std::mem::take(&mut table.flows).keys());
     }
 
+    /// Lets no datagram pass, or ends that.
+    pub fn set_cut(&self, is_cut: bool) {
+        let mut table = self.table.lock();
+        table.is_cut = is_cut;
+        table.flows.clear();
+    }
+
+    /// Delays each datagram to the target.
+    pub fn set_delay(&self, delay: Duration) {
+        self.table.lock().delay = delay;
+    }
+
+    /// The bytes of all packets for the target since the last call, including dropped ones.
+    #[must_use]
+    pub fn take_offered_bytes(&self) -> usize {
+        std::mem::take(&mut self.table.lock().offered_bytes)
+    }
+
     /// Gives every sender another port.
     pub fn rebind(&self) {
         self.table.lock().flows.clear();
@@ -88,7 +112,8 @@ async fn forward(outer: Arc<UdpSocket>, target: SocketAddr, table: Arc<Mutex<Flo
         let (datagram, _) = buffer.split_at(length);
         let inner = {
             let mut table = table.lock();
-            if table.dead.contains(&sender) {
+            table.offered_bytes += HEADER_BYTES + length;
+            if table.is_cut || table.dead.contains(&sender) {
                 continue;
             }
             let is_handshake = datagram.first().is_some_and(|byte| byte & LONG_HEADER != 0);
@@ -106,7 +131,17 @@ async fn forward(outer: Arc<UdpSocket>, target: SocketAddr, table: Arc<Mutex<Flo
         if Arc::ptr_eq(&inner, &unused) {
             unused = bind().await;
         }
-        inner.send_to(datagram, target).await.unwrap();
+
+        let delay = table.lock().delay;
+        if delay.is_zero() {
+            inner.send_to(datagram, target).await.unwrap();
+            continue;
+        }
+        let datagram = datagram.to_vec();
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            inner.send_to(&datagram, target).await.unwrap();
+        });
     }
 }
 

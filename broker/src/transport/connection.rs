@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
+use quorate_net::connecting::while_receiving;
 use quorate_protocol::{ErrorCode, Limits};
 
 use crate::audit::CredentialOrigin;
@@ -68,6 +69,16 @@ impl Connection {
             stream_rate: Mutex::new(stream_rate),
             window: Mutex::default(),
         }
+    }
+
+    /// Awaits a step of the greeting. `None`: the client was silent for this long, or is too slow.
+    pub(crate) async fn while_receiving<T>(
+        &self,
+        silence: Duration,
+        step: impl Future<Output = T>,
+    ) -> Option<T> {
+        // Boxed, so that its size does not count for the whole life of a session.
+        Box::pin(while_receiving(&self.shared.quinn, silence, step)).await
     }
 
     /// The principal in the client's certificate.

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quinn::{Incoming, ServerConfig};
+use quinn::{Connecting, ConnectionError, Incoming, ServerConfig};
 use quorate_net::Purpose;
+use quorate_net::connecting::while_receiving;
 
 use crate::clock::Clock;
 use crate::transport::admission::ConnectionLimiter;
@@ -38,10 +39,7 @@ impl Handshaker {
         incoming: Incoming,
         config: Arc<ServerConfig>,
     ) -> Result<AuthenticatedConnection, HandshakeError> {
-        let connecting = incoming.accept_with(config)?;
-        let quinn = tokio::time::timeout(self.timings.handshake, connecting)
-            .await
-            .map_err(|_| HandshakeError::Timeout)??;
+        let quinn = self.establish(incoming.accept_with(config)?).await?;
         match self.authenticate(quinn.clone()) {
             Ok(authenticated) => {
                 self.metrics.handle_accepted();
@@ -53,6 +51,22 @@ impl Handshaker {
                 }
                 Err(error)
             }
+        }
+    }
+
+    /// Waits until TLS is complete, for as long as the other side sends.
+    async fn establish(&self, connecting: Connecting) -> Result<quinn::Connection, HandshakeError> {
+        // The early handle only counts datagrams. No stream is used before the handshake's end.
+        let Ok((quinn, ended)) = connecting.into_0rtt() else {
+            unreachable!("the accepting side always gets an early handle");
+        };
+        let ended = while_receiving(&quinn, self.timings.handshake, ended).await;
+        ended.ok_or(HandshakeError::Timeout)?;
+
+        match quinn.close_reason() {
+            // An application closes only after its handshake.
+            None | Some(ConnectionError::ApplicationClosed(_)) => Ok(quinn),
+            Some(error) => Err(error.into()),
         }
     }
 

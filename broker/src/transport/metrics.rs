@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::metrics::{Counter, Gauge, GaugeGuard, Metrics};
-use crate::transport::admission::IgnoreReason;
+use crate::transport::admission::ShedReason;
 use crate::transport::handshake_error::HandshakeError;
 use crate::transport::plane::Plane;
 
@@ -58,10 +58,10 @@ impl PlaneMetrics {
         self.metrics.retries.increment();
     }
 
-    pub(crate) fn handle_ignored(&self, reason: IgnoreReason) {
+    pub(crate) fn handle_shed(&self, reason: ShedReason) {
         match reason {
-            IgnoreReason::Busy => self.busy.increment(),
-            IgnoreReason::Rate => self.rate.increment(),
+            ShedReason::Busy => self.busy.increment(),
+            ShedReason::Rate => self.rate.increment(),
         }
     }
 

@@ -25,7 +25,7 @@ pub struct Limits {
     pub cap_loopback: bool,
     /// Number of in-flight handshakes at which a source must first validate its address.
     pub handshakes_unproved_max: usize,
-    /// Number of in-flight handshakes at which connection attempts are ignored.
+    /// Number of in-flight handshakes at which connection attempts are shed.
     pub handshakes_max: usize,
     /// The largest batch a frame may carry, in bytes.
     pub batch_bytes_max: u32,
@@ -41,6 +41,7 @@ impl Limits {
             connections_max: 256,
             connections_per_principal_max: 8,
             connections_per_address_max: 256,
+            handshakes_burst: 50,
             handshakes_unproved_max: 16,
             handshakes_max: 64,
             batch_bytes_max: PEER_BATCH_BYTES_MAX,
@@ -54,7 +55,7 @@ impl Limits {
         Self {
             connections_per_address_max: config.connections_per_address_max(),
             handshakes_per_second: handshakes,
-            handshakes_burst: handshakes * 5 / 2,
+            handshakes_burst: (handshakes * 5 / 2).max(config.connections_per_address_max()),
             ..Self::from(&config.limits)
         }
     }
@@ -67,7 +68,7 @@ impl Default for Limits {
             connections_per_principal_max: 1_000,
             connections_per_address_max: 500,
             handshakes_per_second: 20,
-            handshakes_burst: 50,
+            handshakes_burst: 500,
             cap_loopback: false,
             handshakes_unproved_max: 64,
             handshakes_max: 512,
@@ -130,7 +131,7 @@ impl From<&config::Config> for LinkSettings {
 /// How long an endpoint waits for the other side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// For a handshake to complete.
+    /// For the next packet of a handshake. The whole handshake may take six times as long.
     pub handshake: Duration,
     /// For the first frame of a stream to be complete.
     pub first_frame: Duration,
@@ -199,7 +200,7 @@ mod tests {
             let rate = (found.handshakes_per_second, found.handshakes_burst);
             (found.connections_per_address_max, rate)
         };
-        assert_eq!(limits(&[]), (500, (20, 50)));
+        assert_eq!(limits(&[]), (500, (20, 500)));
         let raised = [
             ("limits.connections_per_address_max", "5000"),
             ("limits.handshakes_per_second_max", "1000000"),

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn_proto::{Endpoint, EndpointConfig};
 use quorate_broker::transport::{Limits, Timings};
+use quorate_net::connecting::first_connection_id;
 use quorate_protocol::ErrorCode;
+use quorate_tests::Nat;
 use tokio::net::UdpSocket;
 
 use crate::memory::{alone, resident};
@@ -89,7 +91,7 @@ async fn flood_of_initials_gets_retries_and_clients_still_connect() {
 }
 
 #[quorate_tests::test]
-async fn only_the_source_above_its_rate_is_ignored() {
+async fn only_the_source_above_its_rate_is_shed() {
     let world = World::with(Setup {
         limits: Limits {
             handshakes_per_second: 0,
@@ -107,6 +109,18 @@ async fn only_the_source_above_its_rate_is_ignored() {
     let dialling = world.dial(world.tls(Some(&alice)));
     let silent = tokio::time::timeout(Duration::from_millis(500), dialling).await;
     assert!(silent.is_err(), "the fourth was answered");
+
+    // A client that says that it backs off is told.
+    let crypto = QuicClientConfig::try_from(world.tls(Some(&alice))).unwrap();
+    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(7)));
+    let dialling = open[0]
+        .0
+        .endpoint
+        .connect_with(config, world.address(), "localhost");
+    let error = dialling.unwrap().await.unwrap_err();
+    assert!(error.to_string().contains("refused to accept"), "{error}");
+
     let other = dial_from("127.0.0.2:0", world.address(), world.tls(Some(&alice)));
     assert!(other.await.is_ok());
 }
@@ -150,6 +164,26 @@ async fn connection_above_a_limit_is_refused_until_one_closes() {
         assert!(text.contains(named), "{text}");
         drop(first);
         let _third = world.connect().await;
+    }
+}
+
+#[quorate_tests::test(start_paused = true)]
+async fn slow_handshake_is_kept_while_its_packets_arrive() {
+    // While a datagram is in the kernel, the clock jumps to the next timer.
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
+    let world = World::start();
+    let nat = Nat::start(world.address()).await;
+    nat.set_delay(Timings::default().handshake + Duration::from_secs(1));
+
+    let tls = world.tls(Some(&world.alice()));
+    let client = dial_from("127.0.0.1:0", nat.address(), tls).await.unwrap();
+    tokio::select! {
+        accepted = world.listener.accept() => assert!(accepted.is_some()),
+        reason = client.connection.closed() => panic!("{reason}"),
     }
 }
 

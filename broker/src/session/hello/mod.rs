@@ -26,7 +26,7 @@ use crate::session::service::Service;
 use crate::session::stream::{Stream, StreamError};
 use crate::transport::Connection;
 
-/// How long a client may take to send its Hello after the handshake.
+/// How long a client may be silent between the handshake and its Hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take to receive its HelloReject.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,8 +53,10 @@ impl Service {
         self: Arc<Self>,
         connection: Connection,
     ) -> Option<(Arc<Session>, Box<Control>, ConnectionPermits)> {
-        let received = tokio::time::timeout(HELLO_TIMEOUT, receive_hello(&connection)).await;
-        let late = |_| {
+        let received = connection
+            .while_receiving(HELLO_TIMEOUT, receive_hello(&connection))
+            .await;
+        let late = || {
             Err(StreamError::fault(
                 ErrorCode::FRAME_TIMEOUT,
                 "no Hello arrived within 5 s",

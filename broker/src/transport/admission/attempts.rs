@@ -24,7 +24,7 @@ impl<T> WaitingAttempts<T> {
         self.0.push_back((now, attempt));
     }
 
-    /// Removes an attempt that is not to be answered.
+    /// Removes an attempt that is to be shed.
     pub(crate) fn pop_surplus(&mut self, now: Duration) -> Option<T> {
         let is_full = self.0.len() > ATTEMPTS_MAX;
         let surplus = self

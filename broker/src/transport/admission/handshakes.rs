@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_net::{RecentSources, SourceKey};
 use quorate_protocol::internal::{TokenBucket, TokenRate};
 
@@ -17,14 +17,14 @@ pub(crate) enum Admission {
     Accept(HandshakeGuard),
     /// Make the source validate its address with a QUIC Retry packet; that costs no memory here.
     Retry,
-    /// Do not answer.
-    Ignore(IgnoreReason),
+    /// Begin no handshake.
+    Shed(ShedReason),
 }
 
-/// Why a connection attempt is not answered.
+/// Why a connection attempt is shed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IgnoreReason {
-    /// Too many handshakes are in flight.
+pub(crate) enum ShedReason {
+    /// Too many handshakes are in flight, in all or from the source address.
     Busy,
     /// The source address began too many handshakes.
     Rate,
@@ -32,11 +32,21 @@ pub(crate) enum IgnoreReason {
 
 /// Counts one handshake as in flight until it is dropped.
 #[derive(Debug)]
-pub(crate) struct HandshakeGuard(Arc<AtomicUsize>);
+pub(crate) struct HandshakeGuard {
+    in_flight: InFlightSources,
+    source: SourceKey,
+}
+
+/// The source of each handshake in flight.
+type InFlightSources = Arc<Mutex<Vec<SourceKey>>>;
 
 impl Drop for HandshakeGuard {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        let mut in_flight = self.in_flight.lock();
+        let Some(at) = in_flight.iter().position(|source| *source == self.source) else {
+            unreachable!("each guard has an entry");
+        };
+        in_flight.swap_remove(at);
     }
 }
 
@@ -45,7 +55,7 @@ impl Drop for HandshakeGuard {
 pub(crate) struct HandshakeLimiter {
     limits: Limits,
     sources: RecentSources<TokenBucket>,
-    in_flight: Arc<AtomicUsize>,
+    in_flight: InFlightSources,
 }
 
 impl HandshakeLimiter {
@@ -59,26 +69,43 @@ impl HandshakeLimiter {
 
     /// Decides about one connection attempt. `validated`: the source has validated its address.
     pub(crate) fn check(&mut self, source: IpAddr, validated: bool, now: Duration) -> Admission {
-        let in_flight = self.in_flight.load(Ordering::Relaxed);
-        if in_flight >= self.limits.handshakes_max {
-            return Admission::Ignore(IgnoreReason::Busy);
+        let source = source.to_canonical();
+        let in_flight = self.in_flight.lock().len();
+        if in_flight >= self.limits.handshakes_max || self.has_its_share(source) {
+            return Admission::Shed(ShedReason::Busy);
         }
         let retry = in_flight >= self.limits.handshakes_unproved_max && !validated;
         if !self.is_within_rate(source, retry, now) {
-            return Admission::Ignore(IgnoreReason::Rate);
+            return Admission::Shed(ShedReason::Rate);
         }
         if retry {
             return Admission::Retry;
         }
-        self.in_flight.fetch_add(1, Ordering::Relaxed);
-        Admission::Accept(HandshakeGuard(self.in_flight.clone()))
+
+        let source = SourceKey::of(source);
+        self.in_flight.lock().push(source);
+        Admission::Accept(HandshakeGuard {
+            in_flight: Arc::clone(&self.in_flight),
+            source,
+        })
+    }
+
+    fn is_exempt(&self, source: IpAddr) -> bool {
+        source.is_loopback() && !self.limits.cap_loopback
+    }
+
+    /// The slow handshakes of one site must leave half of the places to the others.
+    fn has_its_share(&self, source: IpAddr) -> bool {
+        let key = SourceKey::of(source);
+        let in_flight = self.in_flight.lock();
+        let own = in_flight.iter().filter(|other| **other == key);
+        !self.is_exempt(source) && own.count() * 2 >= self.limits.handshakes_max
     }
 
     /// Whether the source may begin a handshake now. An attempt that is answered with a Retry uses
     /// up no token (`peek`): the attempt that follows it does.
     fn is_within_rate(&mut self, source: IpAddr, peek: bool, now: Duration) -> bool {
-        let source = source.to_canonical();
-        if source.is_loopback() && !self.limits.cap_loopback {
+        if self.is_exempt(source) {
             return true;
         }
         let rate = TokenRate::new(
@@ -108,7 +135,7 @@ mod tests {
     fn accepted(admission: Admission) -> Option<HandshakeGuard> {
         match admission {
             Admission::Accept(guard) => Some(guard),
-            Admission::Retry | Admission::Ignore(_) => None,
+            Admission::Retry | Admission::Shed(_) => None,
         }
     }
 
@@ -120,12 +147,12 @@ mod tests {
             let admission = limiter.check(source(1), false, Duration::from_millis(millis));
             count += u32::from(accepted(admission).is_some());
         }
-        assert!((68..=70).contains(&count), "{count}");
+        assert!((518..=520).contains(&count), "{count}");
         assert!(accepted(limiter.check(source(2), false, Duration::ZERO)).is_some());
     }
 
     #[test]
-    fn busy_limiter_sends_retries_and_a_full_one_ignores_attempts() {
+    fn busy_limiter_sends_retries_and_a_full_one_sheds_attempts() {
         let mut limiter = HandshakeLimiter::new(Limits::default());
         let mut guards = Vec::new();
         for number in 0..64 {
@@ -148,11 +175,23 @@ mod tests {
         assert_eq!(guards.len(), 512);
         let full = limiter.check(source(2_000), true, Duration::ZERO);
         assert!(
-            matches!(full, Admission::Ignore(IgnoreReason::Busy)),
+            matches!(full, Admission::Shed(ShedReason::Busy)),
             "{full:?}"
         );
         guards.clear();
         assert!(accepted(limiter.check(source(2_001), false, Duration::ZERO)).is_some());
+    }
+
+    #[test]
+    fn one_source_gets_half_of_the_handshakes_in_flight() {
+        let mut limiter = HandshakeLimiter::new(Limits::default());
+        let mut begin = |number| accepted(limiter.check(source(number), true, Duration::ZERO));
+        let mut guards: Vec<_> = (0..257).filter_map(|_| begin(1)).collect();
+        assert_eq!(guards.len(), 256);
+        assert!(begin(2).is_some());
+
+        guards.pop();
+        assert!(begin(1).is_some());
     }
 
     #[test]
@@ -170,13 +209,13 @@ mod tests {
             let admission = limiter.check(source(9_999), false, Duration::ZERO);
             assert!(matches!(admission, Admission::Retry), "{admission:?}");
         }
-        for _ in 0..50 {
+        for _ in 0..500 {
             let admission = limiter.check(source(9_999), true, Duration::ZERO);
             assert!(accepted(admission).is_some());
         }
         let admission = limiter.check(source(9_999), false, Duration::ZERO);
         assert!(
-            matches!(admission, Admission::Ignore(IgnoreReason::Rate)),
+            matches!(admission, Admission::Shed(ShedReason::Rate)),
             "{admission:?}"
         );
     }
@@ -192,9 +231,9 @@ mod tests {
             cap_loopback: true,
             ..Limits::default()
         });
-        let capped = (0..500).filter(|_| {
+        let capped = (0..501).filter(|_| {
             accepted(limiter.check(Ipv4Addr::LOCALHOST.into(), false, Duration::ZERO)).is_some()
         });
-        assert_eq!(capped.count(), 50);
+        assert_eq!(capped.count(), 500);
     }
 }

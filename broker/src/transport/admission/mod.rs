@@ -10,7 +10,7 @@ pub(crate) use crate::transport::admission::connections::{
     ConnectionLimitReached, ConnectionLimiter, ConnectionSlot,
 };
 pub(crate) use crate::transport::admission::handshakes::{
-    Admission, HandshakeGuard, HandshakeLimiter, IgnoreReason,
+    Admission, HandshakeGuard, HandshakeLimiter, ShedReason,
 };
 pub(crate) use crate::transport::admission::stream_rate::{
     STREAMS_PER_SECOND, StreamAdmission, StreamRate,
