@@ -306,7 +306,6 @@ impl Admin {
     ) -> Result<(Answer, TaggedFields)> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
-        let _pending = core.pool.begin_request();
         let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent);
         let Ok(reply) = self.handle.core.executor.timeout(limit, asking).await else {
             let message = format!("no broker answered within {limit:?}");

@@ -72,9 +72,10 @@ impl Client {
     /// the environment. Its `client.tunnel` is used only if a broker behind that tunnel advertises
     /// one of these servers.
     ///
-    /// Waits until a broker has accepted this client. Tries each server once, at most
-    /// `client.connect_timeout_ms` each after its DNS lookup. If this future is dropped, the
-    /// attempt is cancelled.
+    /// Waits until a broker has accepted this client. Tries each server once, until it has been
+    /// silent for `client.connect_timeout_ms` after its DNS lookup. While a broker says that it is
+    /// busy, tries again for about six times as long. If this future is dropped, the attempt is
+    /// cancelled.
     ///
     /// If the environment names no certificates, those of the context in use are taken: the one
     /// that `QUORATE_CONTEXT` names, otherwise the one that `quorate dev` or `quorate ctx use`
@@ -136,7 +137,7 @@ impl Client {
         if core.options.client.connects_lazily {
             core.pool.connect_in_background().await?;
         } else {
-            core.pool.connect_once().await?;
+            core.pool.connect_first().await?;
         }
         client.handle.start_tasks();
         Ok(client)
@@ -488,7 +489,7 @@ impl ClientBuilder {
         self
     }
 
-    /// How long one attempt to connect to an address may take. A DNS lookup does not count.
+    /// How long an attempt to connect may get no answer. A DNS lookup does not count.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.client.connect_timeout = timeout;
         self

@@ -207,7 +207,7 @@ impl ClientOptions {
         OptionKey::new(
             "connect_timeout_ms",
             "5000",
-            "how long one attempt to connect to an address may take; a DNS lookup does not count",
+            "how long an attempt to connect may get no answer; a DNS lookup does not count",
         ),
         OptionKey::new(
             "request_timeout_ms",
@@ -217,12 +217,12 @@ impl ClientOptions {
         OptionKey::new(
             "reconnect_ms_min",
             "200",
-            "the wait before the first new attempt to connect; it doubles each time",
+            "the shortest pause between attempts to connect; a third of the time for which they have failed is added",
         ),
         OptionKey::new(
             "reconnect_ms_max",
             "10000",
-            "the longest wait before a new attempt",
+            "the longest pause between attempts, for each address of a name",
         ),
         OptionKey::new(
             "in_flight_bytes_max",

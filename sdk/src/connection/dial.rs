@@ -1,12 +1,11 @@
 //! Connects to a broker: QUIC handshake, Hello, and the broker's answer to it.
 
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
+use quorate_net::connecting::while_receiving;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
@@ -19,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::config::{ClientOptions, PemSource};
+use crate::connection::attempt::DialAttempt;
 use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
 use crate::connection::endpoint::{Endpoints, host_of};
@@ -117,7 +117,7 @@ impl Dialer {
         executor: ClientRuntime,
     ) -> Self {
         let routes = NameDialer::new(environment.has_machine_sockets());
-        let routes = routes.with_resolver(options.resolver());
+        let routes = routes.with_resolver(options.resolver()).with_one_port();
         Self {
             cluster: ClusterPin::new(&options),
             inherited: InheritedTunnel::of(&options),
@@ -168,6 +168,11 @@ impl Dialer {
         }
     }
 
+    /// How many addresses an attempt at `host:port` tries over UDP; 0 before the first one.
+    pub(crate) fn address_count(&self, server: &str) -> usize {
+        self.routes.address_count(server)
+    }
+
     /// Says that the first lookup of `host:port` has not ended, if that is so.
     pub(crate) fn pending_lookup(&self, server: &str) -> Option<Error> {
         let pending = || unresolved(server, "no name server has answered yet");
@@ -182,10 +187,13 @@ impl Dialer {
         server: &str,
         expected: Option<BrokerId>,
         identity: &Identity,
+        attempt: &DialAttempt,
     ) -> Result<Dialled> {
         let dialled = match &self.tunnels {
-            Some(tunnels) => Box::pin(self.dial_either(tunnels, server, expected, identity)).await,
-            None => self.dial_udp(server, expected, identity).await,
+            Some(tunnels) => {
+                Box::pin(self.dial_either(tunnels, server, expected, identity, attempt)).await
+            }
+            None => self.dial_udp(server, expected, identity, attempt).await,
         };
         dialled.map_err(|error| self.with_origin(self.with_validity(error, server, identity)))
     }
@@ -242,10 +250,18 @@ impl Dialer {
         server: &str,
         expected: Option<BrokerId>,
         identity: &Identity,
+        attempt: &DialAttempt,
     ) -> Result<Dialled> {
+        let open = |broker| {
+            tunnels.open(broker, identity).inspect_err(|error| {
+                if error.code() == ErrorCode::OVERLOADED {
+                    attempt.note_shed();
+                }
+            })
+        };
         let tunnelled = async {
-            let tunnel = tunnels.open(expected, identity).await?;
-            self.dial_through(tunnels, tunnel, identity).await
+            let tunnel = open(expected).await?;
+            self.dial_through(tunnels, tunnel, identity, attempt).await
         };
         let tunnelled = tunnelled.map_err(|error| match &self.inherited {
             Some(inherited) => inherited.explain(error),
@@ -255,14 +271,19 @@ impl Dialer {
             return tunnelled.await;
         }
         if expected.is_some() || !self.options.servers.is_empty() {
-            let udp = self.dial_udp(server, expected, identity);
+            let udp = self.dial_udp(server, expected, identity, attempt);
             return udp_or_tunnel(udp, tunnelled, expected.is_none()).await;
         }
         // Only the gateway knows an address for UDP.
-        let tunnel = tunnels.open(None, identity).await?;
+        let tunnel = open(None).await?;
         let server = tunnel.advertised.clone();
-        let udp = self.dial_udp(&server, Some(tunnel.broker), identity);
-        udp_or_tunnel(udp, self.dial_through(tunnels, tunnel, identity), false).await
+        let udp = self.dial_udp(&server, Some(tunnel.broker), identity, attempt);
+        udp_or_tunnel(
+            udp,
+            self.dial_through(tunnels, tunnel, identity, attempt),
+            false,
+        )
+        .await
     }
 
     async fn dial_through(
@@ -270,23 +291,26 @@ impl Dialer {
         tunnels: &Tunnels,
         tunnel: OpenTunnel,
         identity: &Identity,
+        attempt: &DialAttempt,
     ) -> Result<Dialled> {
         let (server, broker) = (tunnel.advertised.clone(), tunnel.broker);
         let peer = tunnel.peer;
-        let (connecting, socket) = tunnels.connect(tunnel, identity, &self.options)?;
-        let greeting = async {
-            let connection = connecting.await;
-            let connection = connection.map_err(|reason| connection_error(&server, &reason))?;
-            let inherited = self.inherited.as_ref();
-            self.greet(&server, Some(broker), &connection, identity, inherited)
-                .await
-        };
+        let (connecting, socket) = tunnels.connect(tunnel, identity, &self.options, attempt)?;
         let limit = self.options.connect_timeout;
-        let greeted = timeout(limit, greeting).await.unwrap_or_else(|_| {
+        let silent = |_| {
             let gateway = tunnels.address();
             let message = format!("{server}: no answer through {gateway} within {limit:?}");
-            Err(Error::new(ErrorCode::CONNECT, message))
-        });
+            Error::new(ErrorCode::CONNECT, message)
+        };
+        let greeting = async {
+            let answered = timeout(limit, first_answer(connecting, &server, attempt)).await;
+            let connecting = answered.map_err(silent)??;
+            let inherited = self.inherited.as_ref();
+            self.greet(&server, Some(broker), connecting, identity, inherited)
+                .await
+        };
+
+        let greeted = greeting.await;
         let greeted = greeted.inspect_err(|_| tunnels.avoid(peer));
         let dialled = greeted.map_err(|error| socket.explain(error))?;
         dialled.link.set_tunnel(socket);
@@ -299,60 +323,57 @@ impl Dialer {
         server: &str,
         expected: Option<BrokerId>,
         identity: &Identity,
+        attempt: &DialAttempt,
     ) -> Result<Dialled> {
         let limit = self.options.connect_timeout;
-        let has_answered = &AtomicBool::new(false);
-        let connect = |address, port| {
-            // The tunnel would always win before a dead usual port is given up.
-            let port = self.tunnels.as_ref().map_or(port, |_| SourcePort::New);
-            let endpoint = self.endpoints.endpoint(address, port)?;
-            Ok(self.handshake(endpoint, address, server, expected, identity, has_answered))
+        // The tunnel would always win before a dead usual port is given up.
+        let port = self
+            .tunnels
+            .as_ref()
+            .map_or(attempt.port, |_| SourcePort::New);
+        let connect = |address, _| {
+            // A process that can open no further socket may still have the usual one.
+            let usual = |_| self.endpoints.endpoint(address, SourcePort::Usual);
+            let endpoint = self.endpoints.endpoint(address, port).or_else(usual)?;
+            Ok(async move {
+                let host = host_of(server);
+                let connecting = self
+                    .endpoints
+                    .connect(&endpoint, address, host, identity, &self.options, attempt)
+                    .map_err(|error| error.at(server))?;
+                let connecting = first_answer(connecting, server, attempt).await?;
+                Ok(Box::pin(
+                    self.greet(server, expected, connecting, identity, None),
+                ))
+            })
         };
-        let dialled = self.routes.dial(server, limit, connect).await;
+
+        let dialled = self.routes.dial_in_steps(server, limit, connect).await;
         dialled.map_err(|failure| match (failure, expected) {
             (DialFailure::Attempt(error), _) => error,
-            (DialFailure::Unreached(_), _) if has_answered.load(Ordering::Relaxed) => {
-                slow_handshake(server, limit)
-            }
             (DialFailure::Unreached(why), None) => unreached(server, limit, &why),
             (DialFailure::Unreached(why), Some(_)) => advertised(unreached(server, limit, &why)),
         })
     }
 
-    async fn handshake(
-        &self,
-        endpoint: Arc<quinn::Endpoint>,
-        address: SocketAddr,
-        server: &str,
-        expected: Option<BrokerId>,
-        identity: &Identity,
-        has_answered: &AtomicBool,
-    ) -> Result<Dialled> {
-        let host = host_of(server);
-        let mut connecting = self
-            .endpoints
-            .connect(&endpoint, address, host, identity, &self.options)
-            .map_err(|error| error.at(server))?;
-        let failed = |reason| connection_error(server, &reason);
-        connecting.handshake_data().await.map_err(failed)?;
-        has_answered.store(true, Ordering::Relaxed);
-        let connection = connecting.await.map_err(failed)?;
-        self.greet(server, expected, &connection, identity, None)
-            .await
-    }
-
-    /// Closes the connection unless the expected broker accepts this client.
+    /// Completes a handshake that was answered, for as long as it makes progress. Closes the
+    /// connection unless the expected broker accepts this client.
     async fn greet(
         &self,
         server: &str,
         expected: Option<BrokerId>,
-        connection: &quinn::Connection,
+        connecting: quinn::Connecting,
         identity: &Identity,
         through: Option<&InheritedTunnel>,
     ) -> Result<Dialled> {
-        let greeted = self
-            .exchange_hello(server, connection, identity, through)
-            .await;
+        let limit = self.options.connect_timeout;
+        let stalled = || slow_handshake(server, limit);
+        let connected = timeout(limit, connecting).await.map_err(|_| stalled())?;
+        let connection = connected.map_err(|reason| connection_error(server, &reason))?;
+
+        let greeting = Box::pin(self.exchange_hello(server, &connection, identity, through));
+        let greeted = while_receiving(&connection, limit, greeting).await;
+        let greeted = greeted.unwrap_or_else(|| Err(stalled()));
         let error = match greeted {
             Ok(dialled) if expected.is_none_or(|id| id == dialled.link.broker) => {
                 return Ok(dialled);
@@ -463,13 +484,34 @@ impl Dialer {
         }
     }
 
-    /// Closes every connection, and waits until the brokers know.
-    pub(crate) async fn close(&self) {
-        self.endpoints.close(&self.executor).await;
+    /// Closes every connection, and waits until `is_sent` says that the close frames have left.
+    pub(crate) async fn close(&self, is_sent: impl Fn() -> bool) {
+        self.endpoints.close(&self.executor, is_sent).await;
         if let Some(tunnels) = &self.tunnels {
             tunnels.close(&self.executor).await;
         }
     }
+}
+
+/// Waits until the broker has answered the ClientHello.
+async fn first_answer(
+    mut connecting: quinn::Connecting,
+    server: &str,
+    attempt: &DialAttempt,
+) -> Result<quinn::Connecting> {
+    let answer = connecting.handshake_data().await;
+    if !matches!(answer, Err(quinn::ConnectionError::TimedOut)) {
+        attempt.note_answer();
+    }
+    let Err(reason) = answer else {
+        return Ok(connecting);
+    };
+
+    let error = connection_error(server, &reason);
+    if error.code() == ErrorCode::TOO_MANY_CONNECTIONS {
+        attempt.note_shed();
+    }
+    Err(error)
 }
 
 fn hello_rejected(server: &str, reject: &HelloReject) -> Error {

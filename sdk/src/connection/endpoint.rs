@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
     ClientConfig, Endpoint, EndpointConfig, IdleTimeout, TokioRuntime, TransportConfig, VarInt,
 };
+use quorate_net::connecting::first_connection_id;
 use quorate_net::narrow_link::{DelayLimitFactory, SEND_WINDOW_BYTES};
 use quorate_net::{CappedSocket, Congestion, MTU_JUMBO, PathLimit, SourcePort, payload_bytes_max};
 use quorate_protocol::ErrorCode;
@@ -23,11 +25,13 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 
 use crate::config::ClientOptions;
+use crate::connection::attempt::DialAttempt;
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::verifier::{BrokerVerifier, NameCheck};
 use crate::error::{Error, Result};
 use crate::runtime::client_runtime::ClientRuntime;
+use crate::runtime::random::random_id;
 use crate::runtime::timers::Timers;
 
 const ALPN: &[u8] = b"quorate/1";
@@ -37,12 +41,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 /// send both.
 const KEEP_ALIVE: Duration = Duration::from_secs(11);
 const IDLE_TIMEOUT_MS: u32 = 30_000;
-/// How long closed connections keep answering late packets. Without this limit, a slow path would
-/// make closing take longer. A broker that missed the close detects it by timeout.
+/// How long closing waits for a close frame that cannot be sent. A broker that missed the close
+/// detects it by timeout.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
-/// The first packet is sent again after three times this, and then at growing intervals. A short
-/// interval finds a broker that is just starting.
-const INITIAL_RTT: Duration = Duration::from_millis(100);
+/// QUIC has no event for a frame that has left.
+const SENT_CHECK: Duration = Duration::from_millis(1);
 const MTU_LOOPBACK: u16 = 16_384;
 
 /// The kind of an address. Loopback addresses have their own socket, because they carry larger
@@ -140,6 +143,7 @@ impl Endpoints {
         host: &str,
         identity: &Identity,
         options: &ClientOptions,
+        attempt: &DialAttempt,
     ) -> Result<quinn::Connecting> {
         let reach = Reach::of(address.ip());
         let limit = if reach.loopback {
@@ -149,7 +153,13 @@ impl Endpoints {
         } else {
             PathLimit::simulated(options.datagram_bytes_max)
         };
-        let config = client_config(identity, &self.environment, limit, options.congestion)?;
+        let config = client_config(
+            identity,
+            &self.environment,
+            limit,
+            options.congestion,
+            attempt,
+        )?;
         let connecting = endpoint.connect_with(config, address, host);
         connecting.map_err(|error| {
             if error == quinn::ConnectError::EndpointStopping {
@@ -203,8 +213,9 @@ impl Endpoints {
         Ok(endpoint)
     }
 
-    /// Closes every connection, and waits at most `LINGER` until the brokers know.
-    pub(super) async fn close(&self, executor: &ClientRuntime) {
+    /// Closes every connection, and waits at most `LINGER` until `is_sent` says that the close
+    /// frames have left. It does not wait for QUIC's draining period.
+    pub(super) async fn close(&self, executor: &ClientRuntime, is_sent: impl Fn() -> bool) {
         let open = std::mem::take(&mut *self.open.lock());
         for OpenEndpoint { endpoint, .. } in &open {
             endpoint.close(VarInt::from_u32(0), b"closed");
@@ -214,7 +225,11 @@ impl Endpoints {
                 endpoint.wait_idle().await;
             }
         };
-        let _ = executor.timeout(LINGER, quiet).await;
+        let sent = async {
+            let mut quiet = pin!(quiet);
+            while executor.timeout(SENT_CHECK, &mut quiet).await.is_err() && !is_sent() {}
+        };
+        let _ = executor.timeout(LINGER, sent).await;
     }
 }
 
@@ -238,13 +253,15 @@ pub(super) fn client_config(
     environment: &Environment,
     limit: PathLimit,
     congestion: Congestion,
+    attempt: &DialAttempt,
 ) -> Result<ClientConfig> {
     let tls =
         tls_config(identity, environment, NameCheck::Always).map_err(|error| unusable(&error))?;
     let crypto = QuicClientConfig::try_from(tls)
         .map_err(|error| Error::new(ErrorCode::INTERNAL, error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
-    config.transport_config(Arc::new(transport(limit, congestion)));
+    config.transport_config(Arc::new(transport(limit, congestion, attempt)));
+    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(random_id())));
     Ok(config)
 }
 
@@ -289,7 +306,7 @@ fn preferred(mut provider: CryptoProvider) -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-fn transport(limit: PathLimit, congestion: Congestion) -> TransportConfig {
+fn transport(limit: PathLimit, congestion: Congestion, attempt: &DialAttempt) -> TransportConfig {
     let controllers = limit.controllers(congestion, None);
     let mut transport = TransportConfig::default();
     transport
@@ -303,7 +320,7 @@ fn transport(limit: PathLimit, congestion: Congestion) -> TransportConfig {
         .datagram_receive_buffer_size(None)
         .allow_spin(false)
         .ack_frequency_config(Some(quorate_net::client_acknowledgements()))
-        .initial_rtt(INITIAL_RTT)
+        .initial_rtt(attempt.initial_rtt())
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))));
     transport

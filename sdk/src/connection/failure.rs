@@ -62,7 +62,7 @@ pub(super) fn no_answer(address: &str, what: &str) -> Error {
     ))
 }
 
-/// The error for a server whose packets have arrived, but not all of them within `limit`.
+/// The error for a server whose packets have arrived, but then none for `limit`, or too few.
 pub(super) fn slow_handshake(server: &str, limit: Duration) -> Error {
     let message = format!(
         "{server} has answered, but the handshake took more than {limit:?}: the link or the \
@@ -177,14 +177,14 @@ fn by_broker(address: &str, code: u64, reason: &[u8]) -> Error {
         return if busy {
             Error::new(
                 ErrorCode::TOO_MANY_CONNECTIONS,
-                format!("{address} accepts no connections now: it is shutting down, or has too many"),
+                format!("{address} accepts no connections now: it is shutting down, is busy, or limits the handshakes of this address"),
             )
-            .with_help("name several brokers in client.servers; if the broker is not restarting, raise limits.connections_max")
+            .with_help("try again, and name several brokers in client.servers; if the broker's log names this address, raise limits.handshakes_per_second_max")
         } else if code == u64::from(TransportErrorCode::APPLICATION_ERROR) {
             // QUIC hides the reason of a close during the handshake.
             lost(address, "the broker ended the handshake").with_help(
-                "a broker does that when it stops, or after 5 s; if the link is busy, try again \
-                 or use fewer clients",
+                "a broker does that when it stops, or after 5 s of silence; if the link is busy, \
+                 try again or use fewer clients",
             )
         } else {
             lost(address, &format!("transport error {code:#x} {why}"))

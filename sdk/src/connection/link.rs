@@ -287,6 +287,10 @@ impl Link {
         }
     }
 
+    pub(crate) fn has_free_slot(&self) -> bool {
+        self.slots.available_permits() > 0
+    }
+
     /// Reserves a stream, if the connection allows another one.
     pub(crate) fn try_slot(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.slots).try_acquire_owned().ok()
@@ -494,6 +498,16 @@ impl Link {
     pub(super) async fn closed(&self) -> Error {
         let reason = self.connection.closed().await;
         connection_error(&self.address, &reason)
+    }
+
+    /// Closes the connection. The result says whether the close frame has left.
+    pub(crate) fn close_watched(&self, why: &str) -> impl Fn() -> bool + use<> {
+        let connection = self.connection.clone();
+        let was_closed = connection.close_reason().is_some();
+        let before = connection.stats().udp_tx.datagrams;
+
+        self.close(why);
+        move || was_closed || connection.stats().udp_tx.datagrams > before
     }
 
     /// Closes the connection and all its streams.

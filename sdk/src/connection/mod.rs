@@ -2,6 +2,7 @@
 //!
 //! Invariant: no other module names quinn or rustls, and their errors are converted here.
 
+mod attempt;
 mod cluster_pin;
 mod control;
 mod dial;
@@ -18,6 +19,7 @@ mod tunnel;
 mod validity;
 mod verifier;
 
+pub(crate) use attempt::{DialAttempt, RESEND_MIN};
 pub(crate) use control::answer;
 pub(crate) use dial::{Dialer, Dialled};
 pub use environment::Environment;

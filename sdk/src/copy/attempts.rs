@@ -79,7 +79,6 @@ impl<'a> TimedAttempts<'a> {
         work: impl Future<Output = Result<T, Rejected>>,
     ) -> Result<Option<T>> {
         let core = self.of.core();
-        let _pending = core.pool.begin_request();
         let work = Box::pin(core.while_leader_unchanged(self.of.place(), leader, work));
         let limit = core.pool.request_timeout();
         match self.silence.within(&core.executor, limit, work).await {

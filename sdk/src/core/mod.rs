@@ -521,7 +521,6 @@ impl Core {
         let mut last = None;
         let mut open = false;
         let asking = async {
-            let _pending = self.pool.begin_request();
             let client = &self.options.client;
             let mut backoff = Backoff::new(client.reconnect_min / 4, client.reconnect_max);
             let mut failed = None;

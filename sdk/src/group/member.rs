@@ -150,11 +150,12 @@ impl MemberStream {
             let since = core.clock.monotonic();
             lost_leaders.mark_unchanged();
             let ended = tokio::select! {
-                ended = self.connect() => ended,
+                biased;
                 () = core.cancel.cancelled() => {
                     self.assigned.fail(Error::closed("client"));
                     return;
                 }
+                ended = self.connect() => ended,
             };
             self.assigned.suspend(self.broker);
             let error = match ended {
@@ -188,6 +189,7 @@ impl MemberStream {
             let pause = pause(error.retry_after(), retry.wait(random()), &mut lost_leaders);
             tokio::select! {
                 () = pause => self.assigned.expire(),
+                () = core.pool.reconnected() => self.assigned.expire(),
                 () = self.cancel.cancelled() => return,
                 () = core.cancel.cancelled() => {
                     self.assigned.fail(Error::closed("client"));
@@ -205,21 +207,17 @@ impl MemberStream {
             opened = opening => opened,
             () = self.cancel.cancelled() => return StreamEnd::Left,
         };
-        let mut stream = match opened {
-            Ok(stream) => stream,
+        let mut guard = match opened {
+            Ok(stream) => ResetOnDrop {
+                stream,
+                has_left: false,
+            },
             Err(rejected) => return rejected.error.into(),
         };
-        match self.serve(&mut stream).await {
-            Ok(()) => StreamEnd::Left,
-            Err(error) => {
-                // A dropped stream is finished, which gives the partitions back. But the member
-                // keeps them while it reconnects.
-                if !is_final(&error) {
-                    stream.sender.reset();
-                }
-                error.into()
-            }
-        }
+
+        let served = self.serve(&mut guard.stream).await;
+        guard.has_left = served.as_ref().err().is_none_or(is_final);
+        served.map_or_else(StreamEnd::from, |()| StreamEnd::Left)
     }
 
     fn stream_open(&self) -> StreamOpen {
@@ -606,6 +604,21 @@ impl MemberStream {
         // The broker notices the end of the stream also without this.
         let _ = timeout(LEAVE_TIME_MAX, closing).await;
         Ok(())
+    }
+}
+
+/// A dropped stream is finished, which tells the broker that the member has left in order. That is
+/// not true while it reconnects, or when its client is closed while handlers still run.
+struct ResetOnDrop {
+    stream: Stream,
+    has_left: bool,
+}
+
+impl Drop for ResetOnDrop {
+    fn drop(&mut self) {
+        if !self.has_left {
+            self.stream.sender.reset();
+        }
     }
 }
 

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_net::connecting::SILENCES_MAX;
 use quorate_protocol::{BrokerId, ErrorCode};
-use tokio::sync::oneshot;
 
-use crate::connection::{Dialled, Identity, Link};
+use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::pool::attempts::WantedLink;
 use crate::pool::refusals::is_refusal;
+use crate::pool::schedule::DialTarget;
 use crate::pool::{Pool, PoolState, State};
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
@@ -22,26 +24,26 @@ const STAGGER: Duration = Duration::from_millis(100);
 /// How long the other servers may take once one has refused the certificate as revoked. That server
 /// may not know yet that the revocation was undone.
 const REVOKED_WAIT: Duration = Duration::from_millis(500);
-/// The longest wait between two attempts while a request has no answer. Requests have a time limit,
-/// and the wait may have grown to several seconds before they were made.
-const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The time between two reads of the identity files, in the last minute of a certificate.
-const IDENTITY_CHECK: Duration = Duration::from_secs(1);
-
-/// Where to connect.
-#[derive(Debug)]
-struct DialTarget {
-    /// `host:port`.
-    address: String,
-    /// The broker that must answer there; `None`: any will do.
-    broker: Option<BrokerId>,
-}
+/// If the winner of a race took this long, the others go on. The brokers or the link are busy then,
+/// and would have to repeat those handshakes for the leaders of partitions.
+const SLOW_HANDSHAKE: Duration = Duration::from_secs(1);
 
 impl Pool {
-    /// Tries every server once.
-    pub(crate) async fn connect_once(self: &Arc<Self>) -> Result<Arc<Link>> {
-        let _one_at_a_time = self.dialling.lock().await;
-        self.attempt().await
+    /// Tries every server once, and goes on for a while if one of them sheds the attempt.
+    pub(crate) async fn connect_first(self: &Arc<Self>) -> Result<Arc<Link>> {
+        let began = self.clock.monotonic();
+        let limit = self.options.connect_timeout.saturating_mul(SILENCES_MAX);
+        loop {
+            let error = match self.search().await {
+                Err(error) if !is_refusal(&error) && error.code() != ErrorCode::CLOSED => error,
+                ended => return ended,
+            };
+
+            let is_late = self.clock.monotonic().saturating_sub(began) >= limit;
+            if is_late || !self.links.lock().schedule.is_shed() {
+                return Err(error);
+            }
+        }
     }
 
     /// Checks the options that no retry can repair, and lets the maintenance task connect.
@@ -56,7 +58,6 @@ impl Pool {
 
     /// Like [`any`](Self::any), within the request timeout.
     pub(crate) async fn any_in_time(self: &Arc<Self>) -> Result<Arc<Link>> {
-        let _pending = self.begin_request();
         let link = self.executor.timeout(self.request_timeout(), self.any());
         link.await.unwrap_or_else(|_| Err(self.no_answer()))
     }
@@ -67,8 +68,8 @@ impl Pool {
         if let Some(link) = self.usable(None) {
             return Ok(link);
         }
-        let had_to_wait = self.dialling.try_lock().is_err();
-        let mut backoff = self.dialling.lock().await;
+        let had_to_wait = self.searches.try_lock().is_err();
+        let mut failed_searches = self.searches.lock().await;
         // The callers that waited for an attempt share its answer, or each would wait for a broker
         // that is down.
         let revoked = |error: &Error| had_to_wait && error.code() == ErrorCode::REVOKED;
@@ -80,41 +81,31 @@ impl Pool {
                 return Ok(link);
             }
             let was_refused = self.state() == State::Refused;
-            let error = match self.attempt().await {
+            let error = match self.search().await {
                 Ok(link) => {
-                    backoff.reset();
+                    *failed_searches = 0;
                     return Ok(link);
                 }
                 Err(error) if error.code() == ErrorCode::CLOSED => return Err(error),
                 Err(error) => error,
             };
             let refused = is_refusal(&error);
-            let wait = backoff.full_jitter(random());
+            *failed_searches = failed_searches.saturating_add(1);
             if !(refused && was_refused) {
                 self.events.publish(Event::Reconnecting {
-                    attempt: backoff.attempts(),
+                    attempt: *failed_searches,
                     error: error.clone(),
                 });
             }
             if refused {
                 return Err(error);
             }
-            tokio::select! {
-                () = self.executor.sleep(wait) => {}
-                () = self.request_waits_since(self.clock.monotonic()) => {}
-                () = self.cancel.cancelled() => return Err(self.closed()),
+            if self.options.seeds().is_empty() {
+                // A spool may be opened without servers. No attempt begins, so none sets a pause.
+                self.cancel.cancelled().await;
+                return Err(self.closed());
             }
         }
-    }
-
-    /// Returns when a request has no answer and the last attempt, which failed at `failed`, is
-    /// `REQUEST_WAIT_MAX` ago.
-    async fn request_waits_since(&self, failed: Duration) {
-        let mut requests = self.requests.subscribe();
-        // The wait cannot fail: `self` holds the sender of the watch channel.
-        let _ = requests.wait_for(|requests| *requests > 0).await;
-        let wait = (failed + REQUEST_WAIT_MAX).saturating_sub(self.clock.monotonic());
-        self.executor.sleep(wait).await;
     }
 
     /// Returns a connection to this broker. Without one, tries to connect once.
@@ -122,12 +113,7 @@ impl Pool {
         if let Some(link) = self.usable(Some(broker)) {
             return Ok(link);
         }
-        let dial = self.dial_lock(broker);
-        let _one_at_a_time = dial.lock().await;
-        if let Some(link) = self.usable(Some(broker)) {
-            return Ok(link);
-        }
-        self.dial_broker(broker).await
+        self.reach(broker, WantedLink::Usable).await
     }
 
     /// Waits for the first lookup of a broker's address, at most for the request timeout. A caller
@@ -141,12 +127,16 @@ impl Pool {
         }
     }
 
-    pub(super) fn dial_lock(&self, broker: BrokerId) -> Arc<tokio::sync::Mutex<()>> {
-        Arc::clone(self.links.lock().dials.entry(broker).or_default())
-    }
-
     /// Connects to the address that the cluster advertises for this broker.
     pub(crate) async fn dial_broker(self: &Arc<Self>, broker: BrokerId) -> Result<Arc<Link>> {
+        self.reach(broker, WantedLink::New).await
+    }
+
+    pub(super) async fn reach(
+        self: &Arc<Self>,
+        broker: BrokerId,
+        wanted: WantedLink,
+    ) -> Result<Arc<Link>> {
         let known = self.links.lock().brokers.get(&broker).cloned();
         let Some(known) = known else {
             let message = format!("the address of broker {broker} is not known");
@@ -156,7 +146,8 @@ impl Pool {
             address: known.client_address.into_string(),
             broker: Some(broker),
         };
-        let dialled = self.race(vec![destination]).await;
+        let turn = self.turn(&destination, wanted).await;
+        let dialled = self.result_of(turn, &destination, wanted).await;
         dialled.map_err(|error| match error.code() {
             ErrorCode::CLOSED | ErrorCode::IDENTITY_FILES => error,
             _ => error.at(format_args!("broker {broker}")),
@@ -164,7 +155,7 @@ impl Pool {
     }
 
     /// Tries every known address once.
-    async fn attempt(self: &Arc<Self>) -> Result<Arc<Link>> {
+    async fn search(self: &Arc<Self>) -> Result<Arc<Link>> {
         let addresses = self.links.lock().addresses(self.options.seeds());
         // A tunnel leads to ids, not to addresses.
         let named = self.options.tunnel.as_ref().map(|_| self.brokers());
@@ -175,10 +166,14 @@ impl Pool {
             DialTarget { address, broker }
         };
         let connected = self
-            .race(addresses.into_iter().map(any_broker).collect())
+            .race(
+                addresses.into_iter().map(any_broker).collect(),
+                WantedLink::Any,
+            )
             .await;
         if let Err(error) = &connected
             && error.code() != ErrorCode::CLOSED
+            && self.usable(None).is_none()
         {
             self.note_no_broker(error);
         }
@@ -199,6 +194,11 @@ impl Pool {
         } else {
             State::Reconnecting
         };
+        self.set_state(state);
+    }
+
+    /// A closed client stays closed.
+    pub(super) fn set_state(&self, state: State) {
         self.state.send_if_modified(|known| {
             let open = *known != State::Closed;
             if open {
@@ -215,142 +215,71 @@ impl Pool {
         if let Some(other) = self.other_than(broker) {
             return Some(other);
         }
-        let _one_at_a_time = self.dialling.lock().await;
-        if self.other_than(broker).is_none()
-            && let Err(error) = self.connect_another().await
-        {
+        if let Err(error) = self.connect_another().await {
             tracing::debug!(%error, "could not connect to another broker");
         }
         self.other_than(broker)
     }
 
     /// Connects to a broker that has no connection yet.
-    async fn connect_another(self: &Arc<Self>) -> Result<Arc<Link>> {
+    pub(super) async fn connect_another(self: &Arc<Self>) -> Result<Arc<Link>> {
         let destinations = self.links.lock().destinations_elsewhere();
-        self.race(destinations).await
+        self.race(destinations, WantedLink::Usable).await
     }
 
-    /// The same, but leaves out the brokers that calls are connecting to.
-    pub(super) async fn connect_spare(self: &Arc<Self>) -> Result<()> {
-        let mut destinations = self.links.lock().destinations_elsewhere();
-        let is_dialling = |broker| self.links.lock().is_dialling(broker);
-        destinations.retain(|destination| !destination.broker.is_some_and(is_dialling));
-        if !destinations.is_empty() {
-            self.race(destinations).await?;
+    /// Returns the first connection to one of the addresses.
+    async fn race(
+        self: &Arc<Self>,
+        mut targets: Vec<DialTarget>,
+        wanted: WantedLink,
+    ) -> Result<Arc<Link>> {
+        self.links.lock().schedule.sort(&mut targets);
+        let link = Box::pin(self.try_in_order(&targets, wanted)).await?;
+
+        let mut links = self.links.lock();
+        if links.handshake_time < SLOW_HANDSHAKE {
+            links.schedule.cancel_unwanted(&targets);
         }
-        Ok(())
+        Ok(link)
     }
 
-    /// Connects to the addresses in this order. While one does not answer, the next one is tried
-    /// too. Returns the first connection.
-    async fn race(self: &Arc<Self>, destinations: Vec<DialTarget>) -> Result<Arc<Link>> {
-        if self.cancel.is_cancelled() {
-            return Err(self.closed());
-        }
-        if destinations.is_empty() {
-            return Err(DialFailures::default().into_error());
-        }
-        let identity = Arc::new(self.dialer.identity().await?);
-        let mut destinations = destinations.into_iter();
+    /// While one address does not answer, the next one is tried too, as soon as it is due.
+    async fn try_in_order(
+        self: &Arc<Self>,
+        mut waiting: &[DialTarget],
+        wanted: WantedLink,
+    ) -> Result<Arc<Link>> {
         let mut dials = FuturesUnordered::new();
         let mut failures = DialFailures::default();
-        let mut more = true;
-        loop {
-            if let Some(destination) = destinations.next().filter(|_| more) {
-                let pool = Arc::clone(self);
-                let identity = Arc::clone(&identity);
-                let (mut report, result) = oneshot::channel();
-                self.executor.spawn(async move {
-                    let dialled = tokio::select! {
-                        biased;
-                        () = report.closed() => return,
-                        dialled = pool.dial(&destination, &identity) => dialled,
-                    };
-                    // A connection that is not needed any more is dropped.
-                    drop(report.send(dialled));
-                });
-                dials.push(result);
-            } else {
-                more = false;
-            }
-            let finished = tokio::select! {
-                finished = dials.next() => finished,
-                () = self.executor.sleep(self.patience(STAGGER)), if more => continue,
-                () = self.executor.sleep(REVOKED_WAIT), if failures.is_revoked() => None,
-                () = self.cancel.cancelled() => return Err(self.closed()),
-            };
-            match finished {
-                Some(Ok(Ok(dialled))) => return Ok(self.adopt(dialled)),
-                Some(Ok(Err(error))) => {
-                    self.links.lock().refusals.note_dial(&error);
-                    failures.add(error);
+        let mut stagger = None;
+
+        while !(waiting.is_empty() && dials.is_empty()) {
+            let next = async move {
+                let (target, rest) = waiting.split_first()?;
+                if let Some(stagger) = stagger {
+                    self.executor.sleep(stagger).await;
                 }
-                Some(Err(_)) => {}
-                None if more => {}
-                None => return Err(failures.into_error()),
+                Some((self.turn(target, wanted).await, target, rest))
+            };
+            tokio::select! {
+                biased;
+                () = self.cancel.cancelled() => return Err(self.closed()),
+                Some(ended) = dials.next() => match ended {
+                    Ok(link) => return Ok(link),
+                    Err(error) => {
+                        failures.add(error);
+                        stagger = None;
+                    }
+                },
+                Some((turn, target, rest)) = next => {
+                    dials.push(self.result_of(turn, target, wanted));
+                    waiting = rest;
+                    stagger = Some(self.patience(STAGGER));
+                }
+                () = self.executor.sleep(REVOKED_WAIT), if failures.is_revoked() => break,
             }
         }
-    }
-
-    /// Connects to one address, unless its broker has refused the same identity a moment ago.
-    async fn dial(&self, destination: &DialTarget, identity: &Identity) -> Result<Dialled> {
-        let DialTarget { address, broker } = destination;
-        let fingerprint = identity.fingerprint;
-        let now = self.clock.monotonic();
-        let refusal = {
-            let links = self.links.lock();
-            links.refusals.current(address, fingerprint, now)
-        };
-        if let Some(error) = refusal {
-            return Err(error);
-        }
-        let dialled = self.dialer.dial(address, *broker, identity).await;
-        let mut links = self.links.lock();
-        match &dialled {
-            Ok(_) => links.note_accepted(address),
-            Err(error) => links.note_failed(address, fingerprint, error, self.clock.monotonic()),
-        }
-        dialled
-    }
-
-    /// Adds a new connection to the pool and starts its control task.
-    fn adopt(self: &Arc<Self>, dialled: Dialled) -> Arc<Link> {
-        let link = Arc::clone(&dialled.link);
-        self.learn_brokers(&dialled.ack.brokers);
-        self.links.lock().live.push(Arc::clone(&link));
-        self.state.send_replace(State::Connected);
-        self.events.publish(Event::Connected {
-            address: Arc::clone(&link.address),
-            broker: link.broker,
-        });
-        self.spawn(Arc::clone(self).run(Arc::clone(&link), dialled));
-        self.wake_maintainer();
-        link
-    }
-
-    /// Serves a connection until it ends.
-    async fn run(self: Arc<Self>, link: Arc<Link>, dialled: Dialled) {
-        let serving = dialled.serve();
-        tokio::pin!(serving);
-        let error = tokio::select! {
-            error = &mut serving => error,
-            _ = link.draining.run_until_cancelled(self.drain_at_new_identity(&link)) => {
-                self.note_successors(&link);
-                serving.await
-            }
-        };
-        self.remove(&link, error);
-    }
-
-    /// Stops using a connection whose certificate is about to expire, once the identity files have
-    /// changed. Until then, a new connection would end at the same time.
-    async fn drain_at_new_identity(&self, link: &Link) {
-        link.expiring.cancelled().await;
-        let is_new = |identity: Identity| identity.fingerprint != link.identity;
-        while !Box::pin(self.dialer.identity()).await.is_ok_and(is_new) {
-            self.executor.sleep(IDENTITY_CHECK).await;
-        }
-        link.drain(Vec::new());
+        Err(failures.into_error())
     }
 }
 
@@ -401,16 +330,20 @@ impl PoolState {
 
     /// The brokers without a connection, in the same order.
     fn destinations_elsewhere(&self) -> Vec<DialTarget> {
-        let destination = |id| {
-            Some(DialTarget {
-                address: self.address_of(id)?,
-                broker: Some(id),
-            })
-        };
-        let mut others: Vec<_> = self.unconnected().filter_map(destination).collect();
+        let mut others: Vec<_> = self
+            .unconnected()
+            .filter_map(|id| self.target_of(id))
+            .collect();
         let order = self.in_order(others.iter().map(|other| other.address.clone()).collect());
         others.sort_by_key(|other| order.iter().position(|address| *address == other.address));
         others
+    }
+
+    pub(super) fn target_of(&self, broker: BrokerId) -> Option<DialTarget> {
+        Some(DialTarget {
+            address: self.address_of(broker)?,
+            broker: Some(broker),
+        })
     }
 
     /// The address at which the cluster's clients reach a broker.
@@ -438,7 +371,7 @@ impl PoolState {
     }
 
     /// Notes that the broker at `address` has accepted this client.
-    fn note_accepted(&mut self, address: &str) {
+    pub(super) fn note_accepted(&mut self, address: &str) {
         self.failed.remove(address);
         self.refusals.accepted(address);
         self.no_broker = None;

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_protocol::internal::Backoff;
 use quorate_protocol::{Bounded, MetadataRequest, Text, rpc};
 use tokio::time::sleep;
 
 use crate::connection::Link;
-use crate::pool::refusals::REFUSAL_KEPT;
+use crate::pool::refusals::{REFUSAL_KEPT, is_refusal};
 use crate::pool::{BROKERS_KEPT, Pool};
-use crate::runtime::random::random;
 use crate::topology::Topology;
 
 /// The wait before the second connection. A client that is closed earlier does not need it.
 const SETTLE: Duration = Duration::from_millis(100);
+/// A refusal is remembered and costs no attempt, but each check reads the identity files.
+const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 /// The maximum number of topics in one request.
 const NAMES_MAX: usize = 1024;
 
@@ -46,12 +46,19 @@ impl PoolMaintainer {
             biased;
             () = cancel.cancelled() => {}
             () = self.keep() => {}
+            () = self.follow_elections() => {}
+        }
+    }
+
+    async fn follow_elections(&self) {
+        loop {
+            for broker in self.topology.next_elected().await {
+                self.pool.note_elected(broker);
+            }
         }
     }
 
     async fn keep(&self) {
-        let options = &self.pool.options;
-        let mut backoff = Backoff::new(options.reconnect_min, options.reconnect_max);
         loop {
             self.pool.wake.notified().await;
             // Topology updates arrive only while there is a connection.
@@ -63,27 +70,11 @@ impl PoolMaintainer {
                 sleep(REFUSAL_KEPT).await;
             }
             self.request_topics();
-            if !self.wants_another() {
-                backoff.reset();
-            } else if !self.seeking.swap(true, Ordering::Relaxed) {
-                let after = match backoff.attempts() {
-                    0 => SETTLE,
-                    _ => backoff.full_jitter(random()),
-                };
-                backoff.next_wait();
+            if wants_another(&self.pool) && !self.seeking.swap(true, Ordering::Relaxed) {
                 let seeking = Arc::clone(&self.seeking);
-                self.pool
-                    .spawn(seek(Arc::clone(&self.pool), seeking, after));
+                self.pool.spawn(seek(Arc::clone(&self.pool), seeking));
             }
         }
-    }
-
-    /// Whether the client needs a connection to another broker.
-    fn wants_another(&self) -> bool {
-        let used = self.pool.users.load(Ordering::Relaxed) > 0;
-        let links = self.pool.links.lock();
-        let wanted = links.brokers.len().min(BROKERS_KEPT);
-        used && links.responsive().len() < wanted && links.has_unconnected()
     }
 
     /// Requests from each broker the topics whose changes it does not report yet. From then on it
@@ -115,12 +106,29 @@ impl PoolMaintainer {
     }
 }
 
+/// Whether the client needs a connection to another broker.
+fn wants_another(pool: &Pool) -> bool {
+    let used = pool.users.load(Ordering::Relaxed) > 0;
+    let links = pool.links.lock();
+    let wanted = links.brokers.len().min(BROKERS_KEPT);
+    used && links.responsive().len() < wanted && links.has_unconnected()
+}
+
 /// Waits, then tries once to connect to another broker.
-async fn seek(pool: Arc<Pool>, seeking: Arc<AtomicBool>, after: Duration) {
+async fn seek(pool: Arc<Pool>, seeking: Arc<AtomicBool>) {
     let cancel = pool.cancel.clone();
     let sought = async {
-        sleep(after).await;
-        pool.connect_spare().await
+        sleep(SETTLE).await;
+        // A call may have connected meanwhile.
+        if !wants_another(&pool) {
+            return Ok(());
+        }
+
+        let sought = pool.connect_another().await;
+        if sought.as_ref().is_err_and(is_refusal) {
+            sleep(REFUSED_PAUSE).await;
+        }
+        sought.map(drop)
     };
     tokio::select! {
         sought = sought => if let Err(error) = sought {

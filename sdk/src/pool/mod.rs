@@ -1,12 +1,13 @@
 //! The connections of one client: opened at first use, and replaced when they are lost.
 //!
-//! Invariant: at most one attempt at a time to connect to each broker; attempts to reach different
-//! brokers do not wait for each other. A broker that has refused this client is tried again after
-//! some seconds, or when the identity files have changed.
+//! Invariant: every attempt to connect follows the `schedule`. A broker that has refused this
+//! client is tried again after some seconds, or when the identity files have changed.
 
+mod attempts;
 mod dial;
 mod maintenance;
 mod refusals;
+mod schedule;
 
 pub(crate) use maintenance::PoolMaintainer;
 
@@ -17,7 +18,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::internal::Backoff;
 use quorate_protocol::{BrokerId, BrokerInfo, ClusterId, ErrorCode, Outcome, StreamOpen};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,9 @@ use crate::config::ClientOptions;
 use crate::connection::{CertificateFile, Dialer, Link, Rejected, Stream};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
+use crate::pool::attempts::WantedLink;
 use crate::pool::refusals::{Refusals, is_refusal};
+use crate::pool::schedule::DialSchedule;
 use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
 use crate::runtime::timers::Timers;
@@ -68,9 +70,10 @@ pub(crate) struct Pool {
     cancel: CancellationToken,
     state: watch::Sender<State>,
     links: Mutex<PoolState>,
-    dialling: tokio::sync::Mutex<Backoff>,
-    /// How many requests with a time limit have no answer.
-    requests: watch::Sender<usize>,
+    /// Held by the call that searches for any broker. Counts the searches that failed in a row.
+    searches: tokio::sync::Mutex<u32>,
+    /// Wakes the calls that wait for their turn to connect.
+    rescheduled: Notify,
     /// How many producers and subscriptions there are.
     users: AtomicUsize,
     /// Wakes the maintenance task.
@@ -81,8 +84,9 @@ pub(crate) struct Pool {
 struct PoolState {
     live: Vec<Arc<Link>>,
     brokers: BTreeMap<BrokerId, BrokerInfo>,
-    /// Allows one attempt at a time to connect to each broker.
-    dials: BTreeMap<BrokerId, Arc<tokio::sync::Mutex<()>>>,
+    schedule: DialSchedule,
+    /// How long the last successful attempt took.
+    handshake_time: Duration,
     /// Addresses whose last attempt failed. They are tried last.
     failed: BTreeSet<String>,
     /// The brokers that a leaving broker named, best first.
@@ -103,12 +107,6 @@ impl PoolState {
     fn responsive(&self) -> BTreeSet<BrokerId> {
         let responsive = self.usable().filter(|link| !link.is_suspect());
         responsive.map(|link| link.broker).collect()
-    }
-
-    /// Whether a call is connecting to this broker.
-    fn is_dialling(&self, broker: BrokerId) -> bool {
-        let dial = self.dials.get(&broker);
-        dial.is_some_and(|dial| dial.try_lock().is_err())
     }
 
     /// Whether there is a broker without a connection.
@@ -135,18 +133,6 @@ impl Drop for PoolUser {
     }
 }
 
-/// Counts a request in the pool until it is dropped.
-#[derive(Debug)]
-pub(crate) struct PendingRequest<'a> {
-    pool: &'a Pool,
-}
-
-impl Drop for PendingRequest<'_> {
-    fn drop(&mut self) {
-        self.pool.requests.send_modify(|requests| *requests -= 1);
-    }
-}
-
 impl Pool {
     pub(crate) fn new(
         dialer: Dialer,
@@ -156,7 +142,6 @@ impl Pool {
         tracker: TaskTracker,
         cancel: CancellationToken,
     ) -> Self {
-        let backoff = Backoff::new(options.reconnect_min, options.reconnect_max);
         Self {
             executor: dialer.executor.clone(),
             dialer,
@@ -167,18 +152,11 @@ impl Pool {
             cancel,
             state: watch::Sender::new(State::Reconnecting),
             links: Mutex::default(),
-            dialling: tokio::sync::Mutex::new(backoff),
-            requests: watch::Sender::new(0),
+            searches: tokio::sync::Mutex::new(0),
+            rescheduled: Notify::new(),
             users: AtomicUsize::new(0),
             wake: Notify::new(),
         }
-    }
-
-    /// Notes that a request with a time limit has begun: the pool does not wait long before it
-    /// connects again.
-    pub(crate) fn begin_request(&self) -> PendingRequest<'_> {
-        self.requests.send_modify(|requests| *requests += 1);
-        PendingRequest { pool: self }
     }
 
     pub(crate) fn state(&self) -> State {
@@ -190,6 +168,14 @@ impl Pool {
         let mut state = self.state.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
         let _ = state.wait_for(|state| *state == State::Connected).await;
+    }
+
+    /// Returns when a client without a connection gets one, and never if it has one. Cancel-safe.
+    pub(crate) async fn reconnected(&self) {
+        if self.state() == State::Connected {
+            std::future::pending::<()>().await;
+        }
+        self.connected().await;
     }
 
     /// Waits until there is a connection to a broker that renews certificates. Cancel-safe.
@@ -240,14 +226,20 @@ impl Pool {
         if links.usable().any(|link| link.broker == broker) {
             return None;
         }
-        let address = links.address_of(broker)?;
+        let target = links.target_of(broker)?;
+        let address = &target.address;
+        let failure = || Some(links.schedule.failure(&target)?.error.clone());
         let silent = || {
             Error::new(
                 ErrorCode::CONNECT,
                 format!("{address} has not answered yet"),
             )
         };
-        let error = self.dialer.pending_lookup(&address).unwrap_or_else(silent);
+        let error = self
+            .dialer
+            .pending_lookup(address)
+            .or_else(failure)
+            .unwrap_or_else(silent);
         Some(error.at(format_args!("broker {broker}")))
     }
 
@@ -334,27 +326,16 @@ impl Pool {
         self: &Arc<Self>,
         broker: Option<BrokerId>,
     ) -> Result<(Arc<Link>, OwnedSemaphorePermit)> {
-        let link = match broker {
+        let mut link = match broker {
             Some(broker) => self.connection_to(broker).await?,
             None => self.any().await?,
         };
-        if let Some(slot) = link.try_slot() {
-            return Ok((link, slot));
+        loop {
+            if let Some(slot) = link.try_slot() {
+                return Ok((link, slot));
+            }
+            link = self.reach(link.broker, WantedLink::WithFreeSlot).await?;
         }
-        let dial = self.dial_lock(link.broker);
-        let _one_at_a_time = dial.lock().await;
-        if let Some(stream_slot) = self.with_free_slot(link.broker) {
-            return Ok(stream_slot);
-        }
-        let link = self.dial_broker(link.broker).await?;
-        let slot = link.try_slot().ok_or_else(|| link.end_error())?;
-        Ok((link, slot))
-    }
-
-    fn with_free_slot(&self, broker: BrokerId) -> Option<(Arc<Link>, OwnedSemaphorePermit)> {
-        let links = self.links.lock();
-        let mut usable = links.usable().filter(|link| link.broker == broker);
-        usable.find_map(|link| Some((Arc::clone(link), link.try_slot()?)))
     }
 
     fn usable(&self, broker: Option<BrokerId>) -> Option<Arc<Link>> {
@@ -463,8 +444,8 @@ impl Pool {
 
     /// Closes every connection.
     pub(crate) async fn close(&self) {
-        self.close_links();
-        self.dialer.close().await;
+        let is_sent = self.close_links();
+        self.dialer.close(is_sent).await;
     }
 
     /// Closes the client because its runtime has ended. Does not wait.
@@ -474,15 +455,16 @@ impl Pool {
         }
         self.links.lock().abandoned = Some(error);
         self.cancel.cancel();
-        self.close_links();
+        drop(self.close_links());
         self.events.close();
     }
 
-    fn close_links(&self) {
+    /// The result says whether all close frames have left.
+    fn close_links(&self) -> impl Fn() -> bool + use<> {
         self.state.send_replace(State::Closed);
         let links = std::mem::take(&mut self.links.lock().live);
-        for link in links {
-            link.close("closed by the client");
-        }
+        let close = |link: Arc<Link>| link.close_watched("closed by the client");
+        let closing: Vec<_> = links.into_iter().map(close).collect();
+        move || closing.iter().all(|is_sent| is_sent())
     }
 }

@@ -56,7 +56,6 @@ impl Get {
     }
 
     async fn get(self) -> Result<Option<Record>> {
-        let _pending = self.handle.core.pool.begin_request();
         let core = &self.handle.core;
         let (start, limit) = (core.clock.monotonic(), core.options.client.request_timeout);
         let spent = || core.clock.monotonic().saturating_sub(start);

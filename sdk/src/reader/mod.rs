@@ -244,7 +244,6 @@ impl Read {
         }
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
-        let _pending = core.pool.begin_request();
         let mut refused = None;
         let now = core.clock.monotonic();
         let silence = SilenceTimer::new(

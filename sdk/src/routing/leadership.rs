@@ -75,13 +75,17 @@ impl LeaderAttempts {
 
     /// Waits before the next attempt, after a failure that concerns no partition.
     pub(crate) async fn back_off(&mut self) {
-        self.core.executor.sleep(self.retry.wait(random())).await;
+        tokio::select! {
+            () = self.core.executor.sleep(self.retry.wait(random())) => {}
+            () = self.core.pool.reconnected() => {}
+        }
     }
 
     /// Waits before the next attempt to reach a partition: for a connection, if there is none
     /// because every broker refuses this client. Otherwise returns at once if a leader of a new
     /// term is known, or if a refusal named another broker and the limit of redirects is not
-    /// reached. Otherwise it returns after the retry wait, or earlier when the leader changes.
+    /// reached. Otherwise it returns after the retry wait, or earlier when the leader changes or
+    /// an outage ends.
     pub(crate) async fn wait(
         &mut self,
         partition_ref: PartitionRef<'_>,
@@ -111,6 +115,7 @@ impl LeaderAttempts {
         tokio::select! {
             () = &mut time => return,
             () = &mut renewed => return,
+            () = core.pool.reconnected() => return,
             _ = core.topology.other_leader(partition_ref, tried.leader), if elsewhere == Redirect::None => {}
         }
         if !retry.hop(core.clock.monotonic()) {

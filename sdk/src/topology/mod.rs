@@ -12,7 +12,7 @@ use quorate_protocol::{
     Bounded, BrokerId, MetadataReply, PartitionId, PartitionInfo, Term, Text, TopicId, TopicInfo,
     TopicPatterns, TopologyUpdate, matches_pattern,
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::event::{Event, EventBus};
 
@@ -23,6 +23,8 @@ pub(crate) struct Topology {
     /// Counts changes.
     version: watch::Sender<u64>,
     events: EventBus,
+    /// Notified when a broker has won an election.
+    elections: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +37,8 @@ struct TopologyState {
     patterns: BTreeMap<String, usize>,
     /// The topics and patterns that were added since [`Topology::take_new_names`].
     new_names: BTreeSet<String>,
+    /// The leaders of the terms that were learned since [`Topology::next_elected`].
+    elected: BTreeSet<BrokerId>,
 }
 
 #[derive(Debug)]
@@ -92,6 +96,7 @@ impl Topology {
             known: Mutex::default(),
             version: watch::Sender::new(0),
             events,
+            elections: Notify::new(),
         }
     }
 
@@ -159,6 +164,12 @@ impl Topology {
         let topics = known.topics.iter();
         let matching = topics.filter(|(name, _)| patterns.match_topic(name));
         matching.map(|(_, entry)| Arc::clone(&entry.info)).collect()
+    }
+
+    /// Waits for the brokers that have won elections since the last call. Cancel-safe.
+    pub(crate) async fn next_elected(&self) -> BTreeSet<BrokerId> {
+        self.elections.notified().await;
+        std::mem::take(&mut self.known.lock().elected)
     }
 
     /// Notifies of each change.
@@ -376,12 +387,16 @@ impl Topology {
         let version = {
             let mut known = self.known.lock();
             change(&mut known, &mut changes);
+            known.elected.extend(&changes.elected);
             known.version += u64::from(changes.changed);
             known.version
         };
         if changes.changed {
             self.version
                 .send_modify(|known| *known = version.max(*known));
+        }
+        if !changes.elected.is_empty() {
+            self.elections.notify_one();
         }
         for event in changes.leaders {
             self.events.publish(event);
@@ -504,6 +519,9 @@ fn merge(
         });
         match (said, known) {
             (Some(said), _) => {
+                if known.is_none_or(|(known, _)| said.term > known.term) {
+                    changes.elected.extend(said.leader);
+                }
                 lead.confirmed = false;
                 info.leader = said.leader;
                 info.term = said.term;
@@ -529,6 +547,7 @@ fn merge(
 struct TopologyChanges {
     changed: bool,
     leaders: Vec<Event>,
+    elected: BTreeSet<BrokerId>,
 }
 
 impl TopologyChanges {

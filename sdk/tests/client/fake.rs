@@ -86,6 +86,8 @@ struct State {
     /// Received batches: the broker, and the first sequence.
     received: Vec<(u16, u64)>,
     connections: Vec<u16>,
+    /// How many of them their client has closed.
+    closed: usize,
     /// How many connections have asked for topics.
     interested: usize,
     /// For each stream of a member that has ended: whether the member has finished it.
@@ -365,6 +367,10 @@ impl FakeCluster {
         self.shared.state.lock().connections.clone()
     }
 
+    pub(crate) fn closed_by_clients(&self) -> usize {
+        self.shared.state.lock().closed
+    }
+
     /// How many connections have asked for topics.
     pub(crate) fn interested(&self) -> usize {
         self.shared.state.lock().interested
@@ -439,6 +445,9 @@ async fn accept(endpoint: quinn::Endpoint, id: u16, shared: Arc<Shared>) {
                     let code = quinn::VarInt::from_u32(u32::from(code.get()));
                     connection.close(code, b"closed by the test");
                 }
+            }
+            if let Some(quinn::ConnectionError::ApplicationClosed(_)) = connection.close_reason() {
+                shared.change(|state| state.closed += 1);
             }
         });
     }

@@ -11,6 +11,7 @@
 mod admin;
 mod atomic;
 mod compression;
+mod dialling;
 mod dropping;
 mod executors;
 mod failover;

@@ -11,7 +11,7 @@ use quorate_tests::Nat;
 use crate::fake::FakeCluster;
 
 /// A client with the default timeouts, within which it must recover.
-fn with_defaults(fakes: &FakeCluster) -> ClientBuilder {
+pub(crate) fn with_defaults(fakes: &FakeCluster) -> ClientBuilder {
     let admin = &fakes.files().certificates().admin;
     quorate_test::parts::client_builder(admin, &fakes.address(1).to_string())
 }
@@ -21,7 +21,7 @@ async fn pass(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-async fn publish(client: &Client, text: &str) {
+pub(crate) async fn publish(client: &Client, text: &str) {
     let receipt = client.publish("orders", text.to_owned()).await.unwrap();
     assert!(receipt.offset.is_some());
 }
@@ -103,21 +103,6 @@ async fn subscription_survives_a_refusal_by_all_brokers() {
     publish(&client, "a").await;
     let record = subscription.next().await.unwrap().unwrap();
     assert_eq!(record.text(), Some("a"));
-}
-
-/// After an outage the client waits up to 10 seconds between two attempts to connect, longer than a
-/// request may take.
-#[quorate_tests::test(start_paused = true)]
-async fn request_after_a_long_outage_is_answered_in_time() {
-    let fakes = FakeCluster::start_here(1);
-    let client = with_defaults(&fakes).await.unwrap();
-    for _ in 0..8 {
-        fakes.stop(1, true);
-        pass(Duration::from_secs(300)).await;
-        assert_eq!(client.state(), State::Reconnecting);
-        fakes.stop(1, false);
-        client.admin().topics().await.unwrap();
-    }
 }
 
 #[quorate_tests::test(start_paused = true)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use parking_lot::Mutex;
 use quorate_net::tunnel::{ALPN, TunnelAnswer, TunnelRequest, limit_delay};
-use quorate_net::{Congestion, DialFailure, NameDialer, SourcePort};
+use quorate_net::{Congestion, DialFailure, NameDialer};
 use quorate_protocol::{BrokerId, ErrorCode};
 use rustls::AlertDescription;
 use rustls_pki_types::ServerName;
@@ -92,6 +92,7 @@ impl TunnelGateway {
             address: options.tunnel.clone()?,
             proxy: options.proxy.clone().map(ProxyClient::new),
             routes: NameDialer::new(false)
+                .with_one_port()
                 .with_resolver(options.resolver())
                 .with_stagger(STAGGER),
             limit: options.connect_timeout,
@@ -116,12 +117,11 @@ impl TunnelGateway {
             proxy.check_password()?;
         }
         let (tls, failures) = (&tls, &Mutex::new(Vec::new()));
-        let attempt = |address, port| match port {
-            SourcePort::Usual => Ok(async move {
+        let attempt = |address, _| {
+            Ok(async move {
                 let opened = self.open_at(address, tls, request).await;
                 opened.map_err(|failure| failures.lock().push(failure))
-            }),
-            SourcePort::New => Err(io::Error::other("every TCP connection has a new port")),
+            })
         };
         match self
             .routes

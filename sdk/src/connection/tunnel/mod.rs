@@ -16,6 +16,7 @@ use quorate_protocol::{BrokerId, ErrorCode};
 use tokio_util::task::TaskTracker;
 
 use crate::config::ClientOptions;
+use crate::connection::attempt::DialAttempt;
 use crate::connection::endpoint::{LINGER, client_config, host_of};
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
@@ -83,6 +84,7 @@ impl Tunnels {
         tunnel: OpenTunnel,
         identity: &Identity,
         options: &ClientOptions,
+        attempt: &DialAttempt,
     ) -> Result<(quinn::Connecting, Arc<TunnelSocket>)> {
         let failed = |error: &dyn std::error::Error| {
             let message = format!("cannot start connecting to {}: {error}", tunnel.advertised);
@@ -90,7 +92,13 @@ impl Tunnels {
         };
         // Also on loopback: the stream may lead to a slow link, and the next one to another relay.
         let limit = quorate_net::PathLimit::ETHERNET.at_most(options.datagram_bytes_max);
-        let config = client_config(identity, &self.environment, limit, options.congestion)?;
+        let config = client_config(
+            identity,
+            &self.environment,
+            limit,
+            options.congestion,
+            attempt,
+        )?;
         let socket = Arc::new(TunnelSocket::new(Arc::clone(&self.gateway), tunnel.peer));
         let defaults = EndpointConfig::default();
         let runtime = Arc::new(TokioRuntime);
