@@ -25,6 +25,7 @@ mod probes;
 mod report;
 mod site;
 mod size;
+mod stalls;
 mod tally;
 mod topic;
 mod web;

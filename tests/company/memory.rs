@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use tokio_rustls::TlsConnector;
 
 use crate::https::{Https, WebResult};
+use crate::stalls::StallCounts;
 
 pub(crate) const MIB: f64 = 1_048_576.0;
 
@@ -28,6 +29,7 @@ pub(crate) fn load_bytes() -> u64 {
 pub(crate) struct Gauge {
     pub(crate) resident: u64,
     pub(crate) pools: BTreeMap<String, f64>,
+    pub(crate) stalls: StallCounts,
 }
 
 impl Gauge {
@@ -46,6 +48,7 @@ impl Gauge {
         Ok(Self {
             resident: resident_bytes(pid).ok_or("the broker has ended")?,
             pools: pools.collect(),
+            stalls: StallCounts::parse(&text),
         })
     }
 

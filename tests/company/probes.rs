@@ -124,7 +124,7 @@ impl<'a> Probes<'a> {
         }
     }
 
-    /// The scrape at which a broker had the most real memory.
+    /// The scrape at which a broker had the most real memory. Notes the stalls at the end.
     async fn gauge_at_peak(&self, done: &Cell<bool>) -> Gauge {
         let tls = connector(&self.site.admin.identity);
         let mut highest = Gauge::default();
@@ -137,7 +137,15 @@ impl<'a> Probes<'a> {
                 .zip(self.site.pids().into_values());
             let scrapes = brokers
                 .map(|(gateway, pid)| timeout(SERVED_WITHIN, Gauge::scrape(&tls, *gateway, pid)));
-            for scraped in join_all(scrapes).await {
+            for (id, scraped) in (1..=BROKERS).zip(join_all(scrapes).await) {
+                if last
+                    && let Ok(Ok(gauge)) = &scraped
+                    && let Some(stalls) = gauge.stalls.text()
+                {
+                    self.site
+                        .tally
+                        .note(format!("stalls of broker {id} since its start: {stalls}"));
+                }
                 match scraped {
                     Ok(Ok(gauge)) if gauge.resident >= highest.resident => highest = gauge,
                     Ok(Ok(_)) => {}
@@ -186,7 +194,7 @@ impl<'a> Probes<'a> {
         publisher.publish(partitions, SMALL_BYTES).await;
         let reading = || client.read(self.topic.name).last(1).into_future();
         service.tally.repeat("a new client's read", reading).await;
-        // Closing lingers, which is not part of the measured time.
+        // Closing is not part of the measured time.
         tokio::spawn(async move { service.close(client).await });
     }
 
