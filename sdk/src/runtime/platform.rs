@@ -101,3 +101,9 @@ mod windows {
         Ok(Ok(()))
     }
 }
+
+/// The network namespace of the calling thread, which a new thread inherits. `None` on systems
+/// that show none.
+pub(crate) fn network_namespace() -> Option<std::path::PathBuf> {
+    std::fs::read_link("/proc/thread-self/ns/net").ok()
+}

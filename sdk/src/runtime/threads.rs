@@ -4,11 +4,13 @@ use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Weak};
-use std::{fs, io, process, thread};
+use std::{io, process, thread};
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::runtime::platform::network_namespace;
 
 static THREADS: Mutex<ThreadList> = Mutex::new(ThreadList::new(0, 1));
 
@@ -52,12 +54,6 @@ impl ClientThread {
             _stop: stop.drop_guard(),
         })
     }
-}
-
-/// The network namespace of the calling thread, which a new thread inherits. `None` on systems
-/// that show none.
-fn network_namespace() -> Option<PathBuf> {
-    fs::read_link("/proc/thread-self/ns/net").ok()
 }
 
 struct ThreadList {
