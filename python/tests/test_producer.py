@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 import uuid
 from collections.abc import Iterator
 from datetime import datetime, timezone
@@ -147,8 +148,9 @@ def test_generator_waits_for_space(topic: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("loop_blocks", [False, True])
 def test_sending_without_waiting_is_refused_at_last(
-    topic: str, monkeypatch: pytest.MonkeyPatch
+    topic: str, monkeypatch: pytest.MonkeyPatch, loop_blocks: bool
 ) -> None:
     monkeypatch.setattr("quorate._producer._QUEUED_BYTES_MAX", 1 << 20)
 
@@ -160,6 +162,10 @@ def test_sending_without_waiting_is_refused_at_last(
                 def send_all() -> None:
                     while len(sent) < 10_000:
                         sent.append(producer.send(bytes(1000)))
+                        if loop_blocks and len(sent) % 200 == 0:
+                            # Blocks until the watcher's thread has taken these messages.
+                            while producer._singles is not None:
+                                time.sleep(0.01)
 
                 with pytest.raises(quorate.BufferFullError, match=r"producer\.drain") as full:
                     send_all()
