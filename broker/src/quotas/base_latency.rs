@@ -21,6 +21,9 @@ const BASE_PERIOD: Duration = Duration::from_secs(300);
 /// After this much steady traffic a stream relies on its own base. Pacing empties the queues within
 /// this time.
 const PROBE_TIME: Duration = Duration::from_secs(5);
+/// If pacing has not made one ack fast in this time, the stream's partition is slow by itself. The
+/// stream then measures a new base, so that other identities are not paced for nothing.
+const FUTILE_AFTER: Duration = Duration::from_secs(10);
 /// Acks that are further apart do not count as steady traffic.
 const GAP_MAX: Duration = Duration::from_millis(400);
 /// The base that a broker assumes until a stream has measured a higher one.
@@ -63,6 +66,8 @@ pub(super) struct BaseLatency {
     /// The time of steady traffic so far, up to `PROBE_TIME`.
     probed: Duration,
     last_ack: Duration,
+    /// Since when every ack has been slow.
+    slow_since: Option<Duration>,
 }
 
 impl BaseLatency {
@@ -88,7 +93,17 @@ impl BaseLatency {
             }
             base = base.min(known.get(now));
         }
-        Some(took > base * 2 + NOISE)
+
+        let is_slow = took > base * 2 + NOISE;
+        self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
+        if self
+            .slow_since
+            .take_if(|since| now >= *since + FUTILE_AFTER)
+            .is_some()
+        {
+            self.lowest = [None; 2];
+        }
+        Some(is_slow)
     }
 
     fn add(&mut self, now: Duration, took: Duration) -> Option<Duration> {
@@ -136,7 +151,7 @@ mod tests {
         let mut stream = BaseLatency::default();
         broker.slow(&mut stream, 10, 10);
         assert_eq!(broker.slow(&mut stream, 10, 20), 0);
-        assert_eq!(broker.slow(&mut stream, 10, 21), 100);
+        assert_eq!(broker.slow(&mut stream, 9, 21), 90);
         let mut is_slow = |bytes| stream.is_slow(broker.now, bytes, BASE_PERIOD, &broker.known);
         assert_eq!(is_slow(SAMPLE_BYTES_MAX), Some(true));
         assert_eq!(is_slow(SAMPLE_BYTES_MAX + 1), None);
@@ -163,8 +178,23 @@ mod tests {
         let mut broker = Broker::default();
         let mut stream = BaseLatency::default();
         broker.slow(&mut stream, 10, 1);
-        assert_eq!(broker.slow(&mut stream, 580, 50), 5_800);
-        broker.slow(&mut stream, 20, 50);
+
+        // Pacing helps now and then, so the base holds until its periods end.
+        for _ in 0..58 {
+            assert_eq!(broker.slow(&mut stream, 9, 50), 90);
+            broker.slow(&mut stream, 1, 2);
+        }
+        broker.slow(&mut stream, 20, 2);
+        assert_eq!(broker.slow(&mut stream, 5, 4), 0);
+    }
+
+    #[test]
+    fn stream_that_pacing_does_not_help_gets_a_new_base() {
+        let mut broker = Broker::default();
+        let mut stream = BaseLatency::default();
+        broker.slow(&mut stream, 10, 1);
+
+        assert_eq!(broker.slow(&mut stream, 11, 50), 101);
         assert_eq!(broker.slow(&mut stream, 10, 50), 0);
     }
 }
