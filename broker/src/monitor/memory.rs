@@ -1,18 +1,20 @@
 //! Watches the account of memory: raises the alarm `memory_full` for lasting refusals.
 
+mod stored;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::memory::{MemoryAccount, Purpose};
+use quorate_net::memory::{MemoryAccount, Purpose, REVIEW_INTERVAL};
 
 use crate::alarms::{AlarmKind, OwnState};
 use crate::session::Service;
 
-/// Time between two samples.
-const INTERVAL: Duration = Duration::from_secs(1);
 /// Refusals raise the alarm when they go on for more samples than this. So many samples without one
 /// end it.
 const SAMPLES: u32 = 10;
+/// A request that has waited for this long raises the alarm too.
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The refusals of one purpose.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,27 +44,29 @@ pub(crate) async fn watch_memory(service: Arc<Service>, own_state: Arc<OwnState>
     let account = service.memory();
     let mut series = Purpose::ALL.map(|purpose| (purpose, RefusalSeries::default()));
     loop {
-        tokio::time::sleep(INTERVAL).await;
-        if account.is_awaited(Purpose::Readers) {
-            service.readers_wait().notify_waiters();
-        }
+        tokio::time::sleep(REVIEW_INTERVAL).await;
+        account.review();
+
         let mut lasting = Vec::new();
         for (purpose, series) in &mut series {
-            if series.sample(account.refusals(*purpose)) {
+            if series.sample(account.refusals(*purpose))
+                || account.longest_wait(*purpose) >= WAIT_MAX
+            {
                 lasting.push(purpose.name());
             }
         }
         let text = (!lasting.is_empty()).then(|| alarm_text(account, &lasting));
         if !lasting.is_empty() && !own_state.has_alarm(AlarmKind::MemoryFull) {
-            tracing::warn!(pools = ?lasting, "clients are refused for lack of memory");
+            tracing::warn!(pools = ?lasting, "clients wait or are refused for lack of memory");
         }
+        let text = text.or_else(|| stored::stored_alarm(account));
         own_state.set_alarm(AlarmKind::MemoryFull, text);
     }
 }
 
 fn alarm_text(account: &MemoryAccount, purposes: &[&str]) -> String {
     format!(
-        "clients are refused for lack of memory for {}, in an account of {} MiB: give the broker more memory, add brokers, or lower the load",
+        "clients wait or are refused for lack of memory for {}, in an account of {} MiB: give the broker more memory, add brokers, or lower the load",
         purposes.join(", "),
         account.total() >> 20,
     )

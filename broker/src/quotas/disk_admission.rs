@@ -2,13 +2,18 @@
 //!
 //! The others wait in a fair queue, where they are not written and cannot get an unknown outcome.
 //! So acks of consumer groups, the metadata and light publishers find short queues at the disks.
-//! The measure is the time to the commit, because it includes the disks of the followers.
+//!
+//! A batch passes two queues. That of the brokers with its replicas counts it until the commit,
+//! which includes the disks of the followers. That of this broker counts it only until its own
+//! flush, so a slow follower delays no partition that is on other brokers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
+use quorate_protocol::BrokerId;
 
 use crate::clock::Clock;
 
@@ -70,17 +75,117 @@ impl AdmissionLimit {
     }
 }
 
-/// The batches that this broker has handed to its partitions, and those that wait for that.
+/// The queues of this broker.
 #[derive(Debug)]
 pub(crate) struct DiskAdmission {
+    own: Arc<AdmissionQueue>,
+    /// By the sorted brokers that have the replicas.
+    of_replicas: Mutex<BTreeMap<Vec<BrokerId>, Arc<AdmissionQueue>>>,
+}
+
+impl DiskAdmission {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            own: AdmissionQueue::new(clock),
+            of_replicas: Mutex::default(),
+        }
+    }
+
+    /// The queues for a partition with replicas on these brokers.
+    pub(crate) fn of(&self, brokers: impl Iterator<Item = BrokerId>) -> ReplicaDisks {
+        let mut brokers: Vec<_> = brokers.collect();
+        brokers.sort_unstable();
+
+        let mut queues = self.of_replicas.lock();
+        if !queues.contains_key(&brokers) {
+            queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+        }
+        let new = || AdmissionQueue::new(Arc::clone(&self.own.clock));
+        ReplicaDisks {
+            replicas: Arc::clone(queues.entry(brokers).or_insert_with(new)),
+            own: Arc::clone(&self.own),
+        }
+    }
+}
+
+/// The two queues that the batches of a partition pass.
+#[derive(Clone, Debug)]
+pub(crate) struct ReplicaDisks {
+    replicas: Arc<AdmissionQueue>,
+    own: Arc<AdmissionQueue>,
+}
+
+impl ReplicaDisks {
+    /// Waits for the turn of a batch. Dropping the future gives up its place.
+    pub(crate) async fn turn(self, now: Duration, holder: Holder, bytes: u64) -> DiskTurn {
+        // In the other order, a batch would hold bytes of all partitions while it waits for a few.
+        let of_replicas = self.replicas.request(now, holder, bytes).await;
+        let of_own = self.own.request(now, holder, bytes).await;
+
+        let since = self.own.clock.monotonic();
+        let admitted = |admission, turn| AdmittedBatch {
+            admission,
+            since,
+            turn,
+        };
+        DiskTurn {
+            _until_commit: admitted(self.replicas, of_replicas),
+            until_flush: Some(admitted(self.own, of_own)),
+        }
+    }
+
+    /// Whether batches wait.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.replicas.is_saturated() || self.own.is_saturated()
+    }
+
+    /// Whether the disks that a batch waits for have finished another one lately.
+    pub(crate) fn makes_progress(&self, now: Duration) -> bool {
+        let waits_for_others =
+            self.own.is_saturated() || self.replicas.admitted.used(Purpose::Producers) == 0;
+        self.replicas.makes_progress(now) || waits_for_others && self.own.makes_progress(now)
+    }
+}
+
+/// The places of a batch in both queues.
+#[derive(Debug)]
+pub(crate) struct DiskTurn {
+    _until_commit: AdmittedBatch,
+    until_flush: Option<AdmittedBatch>,
+}
+
+/// What a batch holds until it is committed or has failed.
+#[derive(Debug)]
+pub(crate) struct BatchPermits {
+    _memory: MemoryPermit,
+    turn: Option<DiskTurn>,
+}
+
+impl BatchPermits {
+    pub(crate) fn new(memory: MemoryPermit, turn: Option<DiskTurn>) -> Box<Self> {
+        Box::new(Self {
+            _memory: memory,
+            turn,
+        })
+    }
+
+    /// The part that ends with this broker's flush.
+    pub(crate) fn take_until_flush(&mut self) -> Option<AdmittedBatch> {
+        self.turn.as_mut()?.until_flush.take()
+    }
+}
+
+/// The batches that were admitted to some disks, and those that wait for that.
+#[derive(Debug)]
+struct AdmissionQueue {
     /// It counts no memory: it lends its fair queue to the admitted bytes.
     admitted: MemoryAccount,
     limit: Mutex<AdmissionLimit>,
     clock: Arc<dyn Clock>,
 }
 
-impl DiskAdmission {
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+impl AdmissionQueue {
+    fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         let admitted = MemoryAccount::default();
         admitted.set_bytes_max(Purpose::Producers, BYTES_INITIAL);
         Arc::new(Self {
@@ -90,33 +195,18 @@ impl DiskAdmission {
         })
     }
 
-    /// Queues a batch. Its turn is then passed to [`Self::admit`].
-    pub(crate) fn request(&self, now: Duration, holder: Holder, bytes: u64) -> PendingPermit {
+    fn request(&self, now: Duration, holder: Holder, bytes: u64) -> PendingPermit {
         self.update(|limit| limit.advance(now));
-        // Admitted bytes are freed without the client, so its connection needs no limit.
-        let holder = Holder {
-            connection: None,
-            ..holder
-        };
-        self.admitted.take(Purpose::Producers, holder, bytes)
+        // Admitted bytes are freed without the client, so its pace does not matter.
+        self.admitted
+            .take(Purpose::Producers, Holder::of(holder.identity), bytes)
     }
 
-    /// Begins to measure the time of a batch.
-    pub(crate) fn admit(self: &Arc<Self>, now: Duration, turn: MemoryPermit) -> AdmittedBatch {
-        AdmittedBatch {
-            admission: Arc::clone(self),
-            since: now,
-            turn,
-        }
-    }
-
-    /// Whether batches wait.
-    pub(crate) fn is_saturated(&self) -> bool {
+    fn is_saturated(&self) -> bool {
         self.admitted.is_awaited(Purpose::Producers)
     }
 
-    /// Whether a batch was finished lately.
-    pub(crate) fn makes_progress(&self, now: Duration) -> bool {
+    fn makes_progress(&self, now: Duration) -> bool {
         self.limit.lock().makes_progress(now)
     }
 
@@ -133,10 +223,10 @@ impl DiskAdmission {
     }
 }
 
-/// A batch on its way to the disks. It is dropped when the batch is committed or has failed.
+/// A batch on its way to the disks of one queue. It is dropped when they have finished it.
 #[derive(Debug)]
 pub(crate) struct AdmittedBatch {
-    admission: Arc<DiskAdmission>,
+    admission: Arc<AdmissionQueue>,
     since: Duration,
     turn: MemoryPermit,
 }

@@ -28,7 +28,9 @@ mod throttle;
 mod topic_table;
 mod usage;
 
-pub(crate) use crate::quotas::disk_admission::DiskAdmission;
+pub(crate) use crate::quotas::disk_admission::{
+    AdmittedBatch, BatchPermits, DiskAdmission, DiskTurn, ReplicaDisks,
+};
 pub(crate) use crate::quotas::fairness::Fairness;
 pub(crate) use crate::quotas::storage::{
     StorageAccount, StorageAccounts, StorageGate, counted_bytes_max,

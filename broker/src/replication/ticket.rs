@@ -1,6 +1,7 @@
 //! Tickets: futures that resolve to the outcome of a request to a Raft group.
 
-use std::fmt::Debug;
+use crate::quotas::{AdmittedBatch, BatchPermits};
+
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -62,7 +63,7 @@ impl<R> Future for Ticket<R> {
 }
 
 /// Permits of a proposer, which are dropped when its proposal is committed or has failed.
-pub(crate) type ProposerPermits = Option<Box<dyn Debug + Send + Sync>>;
+pub(crate) type ProposerPermits = Option<Box<BatchPermits>>;
 
 /// All that is reserved for a request.
 pub(super) type RequestPermits = (Vec<OwnedSemaphorePermit>, ProposerPermits);
@@ -83,6 +84,11 @@ impl<R> Responder<R> {
     pub(super) fn holding(permits: RequestPermits) -> (Self, Ticket<R>) {
         let (sender, receiver) = oneshot::channel();
         (Self { sender, permits }, Ticket(receiver))
+    }
+
+    /// The permit that ends with this broker's flush of the proposal.
+    pub(super) fn take_until_flush(&mut self) -> Option<AdmittedBatch> {
+        self.permits.1.as_mut()?.take_until_flush()
     }
 
     /// Settles the ticket and returns the permits, which stay taken until they are dropped.

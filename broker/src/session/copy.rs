@@ -21,6 +21,7 @@ use quorate_protocol::{
 use tokio::time::timeout;
 
 use crate::partition::{AppendError, CopyEntry, Partition};
+use crate::quotas::BatchPermits;
 use crate::session::connection::access::HeldGrant;
 use crate::session::connection::{Session, open};
 use crate::session::stream::{Refusal, Stream, StreamError};
@@ -222,13 +223,14 @@ impl CopyStream<'_> {
         // While the item waits, the client can send the rest of its credit into QUIC's window.
         let unread = credit.saturating_sub(self.bytes);
         let mut memory = service.memory().charge(Purpose::Producers, bytes + unread);
+        let disks = service.disks().of(self.partition.members().brokers());
         let turn = tokio::select! {
             biased;
-            turn = service.disks().request(session.monotonic(), session.holder(), bytes) => turn,
+            turn = disks.turn(session.monotonic(), session.holder(), bytes) => turn,
             () = session.ending() => return Err(session.expiry_reason().into()),
         };
         memory.resize(bytes);
-        let held = Box::new((memory, service.disks().admit(session.monotonic(), turn)));
+        let held = BatchPermits::new(memory, Some(turn));
         let outcome = self
             .partition
             .copy(entry, Some(held))

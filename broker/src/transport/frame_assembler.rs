@@ -15,7 +15,7 @@ const UNPROVEN_BYTES: usize = 64 * 1024;
 /// The capacity a buffer grows to, as a multiple of what has arrived.
 const GROWTH: usize = 4;
 /// What is kept of a frame that is cut: enough for the headers of a batch.
-const CUT_BYTES: usize = 256;
+pub(crate) const CUT_BYTES: usize = 256;
 
 /// One complete frame.
 #[derive(Debug)]

@@ -53,6 +53,7 @@ pub use crate::transport::connection_lost::ConnectionLost;
 pub(crate) use crate::transport::crl::{CrlText, ListsInForce, decode_lists};
 pub use crate::transport::dropped_packets::dropped_packets;
 pub use crate::transport::endpoint::{BindError, EndpointParts};
+pub(crate) use crate::transport::frame_assembler::CUT_BYTES;
 pub use crate::transport::frame_assembler::ReceivedFrame;
 pub use crate::transport::listener::{Listener, ListenerConfig};
 pub use crate::transport::peer_connection::{PeerConnection, WeakPeerConnection};

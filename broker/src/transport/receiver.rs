@@ -92,7 +92,6 @@ pub struct FrameReceiver {
     connection: Arc<SharedConnection>,
     /// Whether the stream has delivered its last byte.
     finished: bool,
-    received_bytes: u64,
     account: Option<(MemoryAccount, Holder)>,
     /// The memory of a large frame that has arrived in part, or the request for it.
     memory: Option<Box<Result<MemoryPermit, PendingPermit>>>,
@@ -110,7 +109,6 @@ impl FrameReceiver {
             deadline: FrameDeadline::new(connection.clock.monotonic()),
             connection,
             finished: false,
-            received_bytes: 0,
             account: None,
             memory: None,
         }
@@ -178,11 +176,6 @@ impl FrameReceiver {
         self.assembler.cut();
     }
 
-    /// The bytes that the stream has delivered.
-    pub(crate) const fn received_bytes(&self) -> u64 {
-        self.received_bytes
-    }
-
     /// Changes the limits of later frames: after HelloAck they may be larger.
     pub const fn set_limits(&mut self, limits: Limits) {
         self.assembler.set_limits(limits);
@@ -226,7 +219,6 @@ impl FrameReceiver {
         match read.map_err(read_error)? {
             Some(count) => {
                 for piece in pieces.into_iter().take(count) {
-                    self.received_bytes += piece.len() as u64;
                     self.assembler.push(piece);
                 }
             }

@@ -176,16 +176,48 @@ async fn client_that_does_not_read_loses_its_pages_to_others() {
     for _ in 0..3 {
         producer.publish(&[&"x".repeat(1_000_000)]).await;
     }
-    let stuck = site.client(broker.client_address()).await;
-    let mut unread = Vec::new();
-    for _ in 0..8 {
-        unread.push(stuck.subscribe(topic, Start::Earliest, u64::MAX).await);
+
+    let mut stuck = Vec::new();
+    for _ in 0..4 {
+        let reader = site.client(broker.client_address()).await;
+        let unread = reader.subscribe(topic, Start::Earliest, u64::MAX).await;
+        stuck.push((reader, unread));
     }
-    assert_eq!(stuck.raw.closed().await.0, ErrorCode::OVERLOADED);
+
+    let ends = stuck
+        .iter()
+        .map(|(reader, _)| Box::pin(reader.raw.closed()));
+    let ((code, _), ..) = futures_util::future::select_all(ends).await;
+    assert_eq!(code, ErrorCode::OVERLOADED);
     assert!(broker.memory().used(Purpose::Readers) <= 4 << 20);
     let mut subscriber = client.subscribe(topic, Start::Earliest, u64::MAX).await;
     assert_eq!(subscriber.take(3).await.len(), 3);
+
+    drop(stuck);
     await_unused(&broker, Purpose::Readers).await;
+}
+
+#[quorate_tests::test]
+async fn lasting_wait_for_memory_raises_the_alarm() {
+    let site = Site::new();
+    let (broker, mut client, topic) = with_topic(&site).await;
+    let operator = site.builder(broker.client_address()).await.unwrap();
+    let has_alarm = async || {
+        let status = operator.admin().cluster_status().await.unwrap();
+        status
+            .alarms
+            .iter()
+            .any(|alarm| alarm.code == "memory_full")
+    };
+    client.producer(topic).await.publish(&["hi"]).await;
+
+    let all = exhaust(&broker, Purpose::Readers);
+    let _subscriber = client.subscribe(topic, Start::Earliest, 1000).await;
+    eventually("the alarm", async || has_alarm().await.then_some(())).await;
+    assert_eq!(broker.memory().refusals(Purpose::Readers), 0);
+
+    drop(all);
+    eventually("its end", async || (!has_alarm().await).then_some(())).await;
 }
 
 #[quorate_tests::test]

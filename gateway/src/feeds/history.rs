@@ -24,9 +24,9 @@ use crate::memory::BATCH_BYTES;
 const PREFETCH_BYTES: usize = 64 << 10;
 /// The batch that is being read, and the next one.
 const READER_BYTES: u64 = 2 * BATCH_BYTES;
-/// As one connection, all readers together leave half of the memory to pages and live events.
+/// As one section, all readers together leave half of the memory to pages and live events.
 const ALL_READERS: Holder = Holder {
-    connection: Some(0),
+    section: Some(0),
     ..Holder::BROKER
 };
 /// How long a reader keeps its memory after its first record while others wait.

@@ -1,5 +1,4 @@
-//! Closes a stream whose reader has accepted no data for a minute, or for a few seconds while other
-//! clients wait for the memory of its output.
+//! Closes a stream whose reader has accepted no data for a minute, or whose memory others need.
 
 use std::io;
 use std::pin::Pin;
@@ -15,8 +14,11 @@ use crate::memory::connection::TcpMemory;
 
 /// How long the reader may accept nothing while data is waiting for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same while memory is short. Requests wait longer for memory than this.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The same while connections are refused. The records that the gateway has received for this
+/// reader count as theirs, and the account knows only their principal.
+const REFUSING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between two looks at the account while a write is pending.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A stream whose writes time out.
 #[derive(Debug)]
@@ -57,28 +59,30 @@ impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
             self.stalled_for = Duration::ZERO;
             return Poll::Ready(written);
         }
-        let refusals = |memory: &TcpMemory| memory.account.refusals(Purpose::Connections);
+
         let error = loop {
-            if self.stalled.is_none() {
-                self.refusals = self.memory.as_deref().map_or(0, refusals);
+            if let Some(memory) = &self.memory {
+                let refusals = memory.account.refusals(Purpose::Connections);
+                if self.stalled_for.is_zero() {
+                    self.refusals = refusals;
+                }
+
+                let is_refusing = refusals > self.refusals && self.stalled_for >= REFUSING_TIMEOUT;
+                if is_refusing || memory.account.take_recall(Purpose::HttpPages, memory.party) {
+                    memory.account.count_refusal(Purpose::HttpPages);
+                    break "the client receives slowly, and others wait for memory";
+                }
             }
+
             let stalled = self
                 .stalled
                 .get_or_insert_with(|| Box::pin(tokio::time::sleep(CHECK_INTERVAL)));
             ready!(stalled.as_mut().poll(context));
+            self.stalled = None;
             self.stalled_for += CHECK_INTERVAL;
             if self.stalled_for >= STALL_TIMEOUT {
                 break "the client has accepted no data for 60 s";
             }
-            if let Some(memory) = self
-                .memory
-                .as_ref()
-                .filter(|memory| memory.is_output_short() || refusals(memory) > self.refusals)
-            {
-                memory.account.count_refusal(Purpose::HttpPages);
-                break "the client accepts no data, and others wait for memory";
-            }
-            self.stalled = None;
         };
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, error)))
     }
@@ -156,10 +160,12 @@ mod tests {
     async fn stalled_reader_is_closed_once_others_wait_for_memory() {
         let account = MemoryAccount::new(1 << 20);
         let memory = ConnectionAdmission::new(account.clone()).admit().unwrap();
+        let reader = CallerMemory::new(&account, "a").paced_by(Some(memory.party));
+        tokio::spawn(crate::memory::keep_reviewing(account.clone()));
         let (ours, _theirs) = tokio::io::duplex(10);
         let mut stream = WriteTimeout::new(ours).with_memory(memory);
         let stalled = async {
-            let _page = account.charge(Purpose::HttpPages, 1 << 20);
+            let _page = reader.charge_output(1 << 20);
             stream.write_all(&[7; 11]).await.unwrap_err();
         };
         let other = async {

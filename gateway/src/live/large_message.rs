@@ -28,16 +28,12 @@ impl LargeMessage {
     }
 
     /// Ready while the connection may be read.
-    pub(super) fn poll_reserved(
-        &mut self,
-        cx: &mut Context<'_>,
-        received: usize,
-    ) -> Poll<Result<(), Problem>> {
+    pub(super) fn poll_reserved(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Problem>> {
         if let Self::Waiting(reserving) = self {
             *self = Self::Arriving(Box::new(ready!(reserving.as_mut().poll(cx))?));
         }
         if let Self::Arriving(body) = self
-            && let Poll::Ready(refusal) = body.poll_refusal(cx, received)
+            && let Poll::Ready(refusal) = body.poll_refusal(cx)
         {
             return Poll::Ready(Err(refusal));
         }

@@ -79,7 +79,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             stop: Box::pin(app.stop().clone().cancelled_owned()),
             large: LargeMessage::None,
             gate: OutputGate::new(app.memory_for(&caller)),
-            unsent: app.account().charge(Purpose::HttpPages, 0),
+            unsent: app.memory_for(&caller).charge_output(0),
             replies,
             caller,
             app,
@@ -121,7 +121,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             let out = &mut self.socket.out;
             let subscribers = &mut self.subscribers;
             if let Some(renewed) = self.requests.poll(cx, subscribers, self.replies, out) {
-                self.caller = renewed;
+                self.caller = renewed.paced_by(self.caller.party());
                 // Repeats the check below, and takes the new time of expiry.
                 self.access_changed = AccessChange::new(async {});
             }
@@ -135,6 +135,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             }
             self.subscribers.groups.poll_leases(cx, out);
             let full = out.len() >= OUTPUT_BYTES_MAX;
+            self.unsent.resize(out.capacity() as u64);
             let sent = match self.socket.poll_send(cx) {
                 Poll::Ready(Err(_)) => return Poll::Ready(SessionEnd::Disconnected),
                 Poll::Ready(Ok(())) => true,
@@ -176,10 +177,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
     }
 
-    /// Counts what waits for the client. Readers of history that cannot write release their memory.
+    /// Returns the memory of output that is sent, and of readers of history that cannot write.
     fn count_output(&mut self, has_room: bool) {
         let account = self.app.account();
-        self.unsent.resize(self.socket.out.capacity() as u64);
+        if self.socket.out.is_empty() {
+            self.unsent.release();
+        }
+
         if !has_room || (self.delivered.is_delayed() && account.is_awaited(Purpose::HttpPages)) {
             self.subscribers.pause();
         }
@@ -215,7 +219,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         if self.held.is_some() {
             return self.poll_start(cx).map(ControlFlow::Continue);
         }
-        if let Err(problem) = ready!(self.large.poll_reserved(cx, self.socket.incomplete_bytes())) {
+        if let Err(problem) = ready!(self.large.poll_reserved(cx)) {
             let end = SessionEnd::by_gateway(close_reason::TRY_AGAIN_LATER, problem.detail());
             return Poll::Ready(ControlFlow::Break(end));
         }

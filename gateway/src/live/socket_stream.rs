@@ -60,11 +60,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SocketStream<S> {
         }
     }
 
-    /// How many bytes of an incomplete message have arrived.
-    pub(super) fn incomplete_bytes(&self) -> usize {
-        self.assembler.held()
-    }
-
     /// Ready when all frames were sent.
     pub(super) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.out.get(self.sent..).filter(|rest| !rest.is_empty()) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, Purpose};
+use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, Party, Purpose};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The state of TLS, the buffers of HTTP, and the beginning of a body.
@@ -16,10 +16,7 @@ pub(crate) const TUNNEL_BYTES: u64 = 96 << 10;
 const RESERVE_CONNECTIONS: usize = 64;
 /// A connection has no principal before its requests. As one identity, all of them leave memory to
 /// the broker's native clients.
-const ALL_CONNECTIONS: Holder = Holder {
-    identity: 1,
-    connection: None,
-};
+const ALL_CONNECTIONS: Holder = Holder::of(1);
 
 #[derive(Debug)]
 pub(crate) struct ConnectionAdmission {
@@ -46,6 +43,7 @@ impl ConnectionAdmission {
                 return None;
             };
         Some(Arc::new(TcpMemory {
+            party: account.new_party(),
             account,
             permit: Mutex::new(permit),
             reserve,
@@ -56,6 +54,7 @@ impl ConnectionAdmission {
 #[derive(Debug)]
 pub(crate) struct TcpMemory {
     pub(crate) account: MemoryAccount,
+    pub(crate) party: Party,
     permit: Mutex<MemoryPermit>,
     reserve: Option<OwnedSemaphorePermit>,
 }
@@ -69,13 +68,6 @@ impl TcpMemory {
     /// Corrects the estimate when the connection changes its protocol.
     pub(crate) fn resize(&self, bytes: u64) {
         self.permit.lock().resize(bytes);
-    }
-
-    /// Whether others wait for the memory that unsent output takes. Readers of history wait for
-    /// each other as soon as they have half of it, which is no shortage.
-    pub(crate) fn is_output_short(&self) -> bool {
-        let (account, purpose) = (&self.account, Purpose::HttpPages);
-        account.is_awaited(purpose) && account.room(purpose) < account.limit(purpose) / 4
     }
 }
 

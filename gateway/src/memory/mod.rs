@@ -18,8 +18,11 @@ use std::time::Duration;
 
 use axum::http::Extensions;
 use bytes::Bytes;
+use futures_core::future::BoxFuture;
 use quorate::{Client, Record};
-use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
+use quorate_net::memory::{
+    Holder, MemoryAccount, MemoryPermit, Party, PendingPermit, Purpose, REVIEW_INTERVAL,
+};
 
 use crate::problem::Problem;
 
@@ -35,6 +38,16 @@ pub(crate) const FOLLOWER_BYTES: u64 = 1 << 10;
 pub(crate) const CONSUMER_BYTES: u64 = 32 << 10;
 /// Received pages leave one of this many parts of their pool to new connections.
 const CONNECTION_RESERVE_PARTS: u64 = 16;
+/// The usual size of a stream's output while it is behind.
+const CHUNK_BYTES: u64 = 64 << 10;
+
+/// Reviews an account that has no broker to do so. Never returns.
+pub(crate) async fn keep_reviewing(account: MemoryAccount) {
+    loop {
+        tokio::time::sleep(REVIEW_INTERVAL).await;
+        account.review();
+    }
+}
 
 /// The prefetch of a subscription that serves one client, and cannot be closed while it is slow.
 pub(crate) fn prefetch_bytes(account: &MemoryAccount) -> usize {
@@ -65,11 +78,29 @@ impl CallerMemory {
         principal.hash(&mut hasher);
         Self {
             account: account.clone(),
-            holder: Holder {
-                identity: hasher.finish(),
-                connection: None,
-            },
+            holder: Holder::of(hasher.finish()),
         }
+    }
+
+    /// The same for the requests of one connection, whose pace decides when memory returns.
+    pub(crate) const fn paced_by(mut self, party: Option<Party>) -> Self {
+        self.holder.party = party;
+        self
+    }
+
+    /// Resolves when the connection has to give up its memory for a purpose.
+    pub(crate) fn recalled(&self, purpose: Purpose) -> BoxFuture<'static, ()> {
+        let account = self.account.clone();
+        match self.holder.party {
+            Some(party) => Box::pin(async move { account.recalled(purpose, party).await }),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+
+    /// Counts output that is already written.
+    pub(crate) fn charge_output(&self, bytes: u64) -> MemoryPermit {
+        self.account
+            .charge_to(Purpose::HttpPages, self.holder, bytes)
     }
 
     /// The one that the guard of a route has added to a request.
@@ -90,9 +121,11 @@ impl CallerMemory {
 
     /// Takes memory for a subscription or a member. These last, so waiting would not help.
     pub(crate) fn admit(&self, bytes: u64) -> Result<MemoryPermit, Problem> {
-        let permit = self
-            .account
-            .try_take(Purpose::Connections, self.holder, bytes);
+        let permit = self.account.try_take(
+            Purpose::Connections,
+            Holder::of(self.holder.identity),
+            bytes,
+        );
         permit.ok_or_else(|| self.refuse(Purpose::Connections))
     }
 
@@ -106,10 +139,10 @@ impl CallerMemory {
 
     fn admit_page(&self, is_ordered: bool, bytes: u64) -> Option<MemoryPermit> {
         let (account, purpose) = (&self.account, Purpose::Connections);
-        // As one connection, they get at most as much as they leave. Ordered readers are another
+        // As one section, they get at most as much as they leave. Ordered readers are another
         // one, so that they cannot stop the shared feeds.
         let holder = Holder {
-            connection: Some(u64::from(is_ordered)),
+            section: Some(u64::from(is_ordered)),
             ..self.holder
         };
         let reserve = account.limit(purpose) / CONNECTION_RESERVE_PARTS;
@@ -141,7 +174,11 @@ impl CallerMemory {
         if granted.is_none() && self.account.used(purpose) > permit.bytes() {
             return Err(self.refuse(purpose));
         }
+
         permit.resize(permit.bytes() + more);
+        if let Some(mut granted) = granted {
+            granted.resize(0);
+        }
         Ok(())
     }
 
@@ -173,11 +210,9 @@ impl OutputGate {
 
     pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let CallerMemory { account, holder } = &self.memory;
-        while account.room(Purpose::HttpPages) == 0 {
-            let request = || account.take(Purpose::HttpPages, *holder, 1);
-            drop(ready!(
-                Pin::new(self.waiting.get_or_insert_with(request)).poll(cx)
-            ));
+        while !account.has_room_for(Purpose::HttpPages, *holder, CHUNK_BYTES) {
+            let request = || account.take(Purpose::HttpPages, *holder, CHUNK_BYTES);
+            ready!(Pin::new(self.waiting.get_or_insert_with(request)).poll(cx)).resize(0);
             // Other streams were woken too, and may have used the room.
             self.waiting = None;
         }
@@ -187,8 +222,7 @@ impl OutputGate {
 
     /// A chunk that is counted until it has been sent.
     pub(crate) fn counted(&self, chunk: Vec<u8>) -> Bytes {
-        let account = &self.memory.account;
-        let permit = account.charge(Purpose::HttpPages, chunk.capacity() as u64);
+        let permit = self.memory.charge_output(chunk.capacity() as u64);
         permit.attach(chunk.into())
     }
 }

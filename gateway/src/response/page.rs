@@ -50,13 +50,39 @@ pub(crate) fn respond<T: Serialize>(
     if text.len() > PIECE_BYTES {
         text.shrink_to_fit();
     }
+
+    let reserved = permit.bytes();
     permit.resize(text.capacity() as u64);
-    let text = permit.attach(text.into());
+    let text = Bytes::from_owner(CountedPage {
+        text,
+        permit,
+        reserved,
+    });
     let body = axum::body::Body::new(PageBody { text });
     Ok(JsonResponse::raw((
         [(header::CONTENT_TYPE, "application/json")],
         body,
     )))
+}
+
+struct CountedPage {
+    text: Vec<u8>,
+    permit: MemoryPermit,
+    reserved: u64,
+}
+
+impl AsRef<[u8]> for CountedPage {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
+}
+
+impl Drop for CountedPage {
+    fn drop(&mut self) {
+        // The whole reservation counts as returned. A client with short pages would otherwise never
+        // prove enough for its next one, and always wait among the new clients.
+        self.permit.resize(self.permit.bytes().max(self.reserved));
+    }
 }
 
 #[derive(Debug)]

@@ -22,5 +22,6 @@ mod paths;
 mod records;
 mod search;
 mod server;
+mod slow_clients;
 mod topics;
 mod work;

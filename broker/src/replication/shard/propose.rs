@@ -102,7 +102,9 @@ impl<M: StateMachine> Replica<M> {
         let mut entries = Vec::new();
         let mut early = Vec::new();
         let mut bytes = 0_usize;
-        while let Some((proposal, responder)) = self.next_waiting(slot, bytes, entries.is_empty()) {
+        while let Some((proposal, mut responder)) =
+            self.next_waiting(slot, bytes, entries.is_empty())
+        {
             match self.machine.admit(proposal, slot) {
                 Admission::Append {
                     batch,
@@ -125,6 +127,7 @@ impl<M: StateMachine> Replica<M> {
                         "the state machine stamps a batch with its slot"
                     );
                     bytes = bytes.saturating_add(entry.batch.len());
+                    self.tickets.await_flush(slot.index, &mut responder);
                     match reply {
                         Some(reply) if at_once => early.push((slot.index, reply, responder)),
                         reply => self.tickets.add(slot.index, reply, responder),

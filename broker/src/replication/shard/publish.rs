@@ -68,6 +68,8 @@ impl<M: StateMachine> Replica<M> {
                 self.machine.committed_elsewhere(end);
             }
         }
+        self.tickets
+            .release_flushed(committed.max(self.persisted_index()));
         self.tickets.settle_committed(committed);
         self.applying.send_replies();
         self.reads.serve(self.applying.index());

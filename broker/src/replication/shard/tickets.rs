@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use quorate_protocol::LogIndex;
 
+use crate::quotas::AdmittedBatch;
 use crate::replication::ticket::{GroupError, RequestPermits, Responder};
 
 /// The open tickets of one replica.
@@ -15,6 +16,8 @@ pub(super) struct Tickets<R> {
     at_apply: VecDeque<(LogIndex, Responder<R>)>,
     /// Memory that proposals with an early reply hold until they are committed.
     early: VecDeque<(LogIndex, RequestPermits)>,
+    /// The places of batches in the queue of this broker's disk.
+    unflushed: VecDeque<(LogIndex, AdmittedBatch)>,
     /// The membership change that is not applied yet. There is at most one.
     change: Option<(LogIndex, Responder<()>)>,
 }
@@ -25,6 +28,7 @@ impl<R> Tickets<R> {
             at_commit: VecDeque::new(),
             at_apply: VecDeque::new(),
             early: VecDeque::new(),
+            unflushed: VecDeque::new(),
             change: None,
         }
     }
@@ -45,6 +49,21 @@ impl<R> Tickets<R> {
     pub(super) fn settle_early(&mut self, index: LogIndex, reply: R, responder: Responder<R>) {
         self.early
             .push_back((index, responder.settle_early(Ok(reply))));
+    }
+
+    /// Takes over the permit that the proposal of a new entry needs only until the flush.
+    pub(super) fn await_flush(&mut self, index: LogIndex, responder: &mut Responder<R>) {
+        self.unflushed
+            .extend(responder.take_until_flush().map(|batch| (index, batch)));
+    }
+
+    /// No entry up to `index` waits for this broker's disk any more.
+    pub(super) fn release_flushed(&mut self, index: LogIndex) {
+        while self
+            .unflushed
+            .pop_front_if(|held| held.0 <= index)
+            .is_some()
+        {}
     }
 
     /// Everything up to `commit` is committed.
@@ -75,6 +94,7 @@ impl<R> Tickets<R> {
     /// The leadership has ended: entries after `commit` may or may not stay in the log.
     pub(super) fn lose(&mut self, commit: LogIndex) {
         self.early.clear();
+        self.unflushed.clear();
         let from = self.at_commit.partition_point(|ticket| ticket.0 <= commit);
         for (_, _, responder) in self.at_commit.drain(from..) {
             responder.settle(Err(GroupError::Unknown));
@@ -88,6 +108,7 @@ impl<R> Tickets<R> {
     /// Fails all proposals: the replica is about to close.
     pub(super) fn fail(&mut self, error: GroupError) {
         self.early.clear();
+        self.unflushed.clear();
         let at_commit = self.at_commit.drain(..).map(|ticket| ticket.2);
         for responder in at_commit.chain(self.at_apply.drain(..).map(|ticket| ticket.1)) {
             responder.settle(Err(error));

@@ -1,13 +1,10 @@
 //! What a session takes from the account of memory: its bookkeeping, replies, and pages.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_net::memory::{Holder, MemoryPermit, PendingPermit, Purpose};
 use quorate_protocol::{ErrorCode, TaggedReply};
 
 use crate::auth::{Principal, Role};
-use crate::quotas::Direction;
 use crate::session::connection::Session;
 use crate::session::service::Service;
 use crate::session::stream::{Refusal, Stream, StreamError};
@@ -23,12 +20,6 @@ const STREAMS_PART: u64 = 16;
 /// When a client may try again if there was no memory.
 const RETRY_MS: u32 = 1_000;
 
-/// While readers wait for memory, a connection is closed if it has more pages than this, and
-/// receives less than [`RECEIVED_BYTES_MIN`] in [`RECEIVED_WITHIN`].
-const UNREAD_BYTES_MAX: u64 = 128 * 1024;
-const RECEIVED_BYTES_MIN: u64 = 16 * 1024;
-const RECEIVED_WITHIN: Duration = Duration::from_secs(3);
-
 impl Service {
     /// The memory of a new connection.
     pub(crate) fn connection_memory(&self, principal: &Principal) -> Result<MemoryPermit, Refusal> {
@@ -41,10 +32,7 @@ impl Service {
     /// the memory for requests, so that they are served when clients have taken all the rest.
     fn bookkeeping(&self, principal: &Principal, bytes: u64, spare: u64) -> Option<MemoryPermit> {
         let account = self.memory();
-        let holder = Holder {
-            identity: principal.key().get(),
-            connection: None,
-        };
+        let holder = Holder::of(principal.key().get());
         if let Some(mut permit) = account.try_take(Purpose::Connections, holder, bytes + spare) {
             permit.resize(bytes);
             return Some(permit);
@@ -67,11 +55,7 @@ impl Service {
 impl Session {
     /// For whom this session takes memory.
     pub(crate) fn holder(&self) -> Holder {
-        Holder {
-            identity: self.identity_key.get(),
-            // The lower half counts the sessions of this broker.
-            connection: u64::try_from(self.id().get() & u128::from(u64::MAX)).ok(),
-        }
+        Holder::of(self.identity_key.get()).paced_by(self.party)
     }
 
     /// The memory of a new stream.
@@ -110,30 +94,17 @@ impl Session {
         }
     }
 
-    /// Resolves when this client does not receive its pages while readers wait for memory. QUIC
-    /// keeps sent pages until they are acknowledged, so only the end of the connection frees them.
-    pub(crate) async fn holds_up_readers(&self) -> Refusal {
-        loop {
-            self.service().readers_wait().notified().await;
-            if self.has_unread_pages() && Box::pin(self.receives_nothing()).await {
-                let what = "records that this client does not receive";
-                return self.service().refuse_memory(Purpose::Readers, what);
-            }
-        }
-    }
-
-    fn has_unread_pages(&self) -> bool {
+    /// Resolves when others need the memory that this client holds for too long. QUIC keeps sent
+    /// bytes until they are acknowledged, so only the end of the connection frees them.
+    pub(crate) async fn memory_recalled(&self) -> Refusal {
         let account = self.service().memory();
-        account.is_awaited(Purpose::Readers)
-            && account.held_by_connection(Purpose::Readers, self.holder()) > UNREAD_BYTES_MAX
-            // With a quota, it is the broker that delays the pages.
-            && self.throttle(Direction::Deliver).page_bytes_max() == u64::MAX
-    }
+        let purpose = tokio::select! {
+            biased;
+            () = account.recalled(Purpose::Readers, self.party) => Purpose::Readers,
+            () = account.recalled(Purpose::Requests, self.party) => Purpose::Requests,
+        };
 
-    async fn receives_nothing(&self) -> bool {
-        let before = self.connection().stats().sent_bytes;
-        tokio::time::sleep(RECEIVED_WITHIN).await;
-        let sent = self.connection().stats().sent_bytes - before;
-        sent < RECEIVED_BYTES_MIN && self.has_unread_pages()
+        self.service()
+            .refuse_memory(purpose, "another client that receives slowly")
     }
 }

@@ -5,18 +5,12 @@
 //! always read, and a frame without memory is cut: only its headers are kept. The stream then waits
 //! for memory, reserves it, and asks the producer for the batch again.
 
-use std::time::Duration;
-
-use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
+use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, Party, PendingPermit, Purpose};
 
 use crate::transport::{FrameReceiver, ReceiveError, ReceivedFrame, SMALL_FRAME_BYTES};
 
 /// The memory of a batch besides its bytes: its places in queues, and its ticket.
 const BOOKKEEPING_BYTES: u64 = 512;
-/// A stream that delivers less than [`PROGRESS_BYTES_MIN`] in this time keeps no memory for bytes
-/// that have not arrived, if others wait for it.
-const PROGRESS_WITHIN: Duration = Duration::from_secs(3);
-const PROGRESS_BYTES_MIN: u64 = 3 * 1024;
 
 /// What a stream would do with its next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,22 +30,23 @@ pub(super) type CountedFrame = (ReceivedFrame, Option<MemoryPermit>);
 pub(super) struct Intake {
     account: MemoryAccount,
     holder: Holder,
+    /// Each stream is a party, because its pace also depends on its partition.
+    party: Party,
     /// The decision about the frame that is arriving: its memory, or `None` if it is cut.
     arriving: Option<Option<MemoryPermit>>,
     /// For the batch that the producer was asked to send again.
     reserved: Option<MemoryPermit>,
-    /// When the stream last made progress, and the bytes that it had delivered then.
-    progress: Option<(Duration, u64)>,
 }
 
 impl Intake {
-    pub(super) const fn new(account: MemoryAccount, holder: Holder) -> Self {
+    pub(super) fn new(account: MemoryAccount, holder: Holder) -> Self {
+        let party = account.new_party();
         Self {
             account,
-            holder,
+            holder: holder.paced_by(party),
+            party,
             arriving: None,
             reserved: None,
-            progress: None,
         }
     }
 
@@ -76,7 +71,6 @@ impl Intake {
             }
         }
         let frame = receiver.next_body().await?;
-        self.progress = None;
         Ok(IntakeEvent::Frame((frame, self.arriving.take().flatten())))
     }
 
@@ -103,42 +97,37 @@ impl Intake {
     }
 
     /// Keeps memory for the next batch.
-    pub(super) fn reserve(&mut self, memory: Option<MemoryPermit>) {
-        self.reserved = memory;
-        self.progress = None;
+    pub(super) fn reserve(&mut self, memory: MemoryPermit) {
+        self.reserved = Some(memory);
     }
 
     pub(super) const fn has_reserved(&self) -> bool {
         self.reserved.is_some()
     }
 
-    /// Whether [`Self::check_progress`] has to be called.
+    /// Whether there is memory for bytes that have not arrived.
     pub(super) const fn holds_memory(&self) -> bool {
         self.has_reserved() || matches!(self.arriving, Some(Some(_)))
     }
 
-    /// Takes memory back from a producer that has stopped sending.
-    pub(super) fn check_progress(&mut self, now: Duration, receiver: &mut FrameReceiver) {
-        if !self.holds_memory() {
-            return;
+    /// Gives up the memory if the account has recalled it, and returns whether it has.
+    pub(super) fn follow_recall(&mut self, receiver: &mut FrameReceiver) -> bool {
+        if !self.account.take_recall(Purpose::Producers, self.party) {
+            return false;
         }
-        let received = receiver.received_bytes();
-        let (since, before) = *self.progress.get_or_insert((now, received));
-        if received - before >= PROGRESS_BYTES_MIN {
-            self.progress = Some((now, received));
-        } else if now >= since + PROGRESS_WITHIN {
-            self.reserved = None;
-            if self.holds_memory() && self.account.is_awaited(Purpose::Producers) {
-                receiver.cut_frame();
-                self.arriving = Some(None);
-            }
+
+        self.reserved = None;
+        if self.holds_memory() {
+            receiver.cut_frame();
+            self.arriving = Some(None);
         }
+        true
     }
 }
 
 /// What has arrived on a PRODUCE stream.
 pub(super) enum IntakeEvent {
-    /// The header of a frame whose progress has to be checked.
+    /// The header of a frame whose memory may be recalled.
     LargeFrameBegins,
     Frame(CountedFrame),
     /// The producer has finished its side.

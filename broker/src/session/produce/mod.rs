@@ -31,7 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_net::memory::{MemoryPermit, Purpose};
+use futures_util::FutureExt;
+use quorate_net::memory::Purpose;
 use quorate_protocol::internal::{BATCHES_IN_FLIGHT_MAX, millis_u32};
 use quorate_protocol::{
     AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, FEATURE_QUOTAS, Kind, Message, Nack,
@@ -42,14 +43,14 @@ use quorate_protocol::{
 use crate::auth::Permission;
 use crate::metrics::Trace;
 use crate::partition::{AppendError, Condition, Partition, PartitionStatus};
-use crate::quotas::Direction;
+use crate::quotas::{BatchPermits, Direction, ReplicaDisks};
 use crate::replication::{ProposerPermits, RaftRole};
 use crate::session::connection::{Session, open};
 use crate::session::produce::ack_queue::SequenceRange;
 use crate::session::produce::in_flight::{BatchContext, failed};
 use crate::session::produce::intake::{BatchUse, CountedFrame, Intake, IntakeEvent};
 use crate::session::produce::producer_state::{BatchEvent, BatchRecorder, ProducerState};
-use crate::session::produce::waiting::{ReceivedBatch, WaitingBatches};
+use crate::session::produce::waiting::{BatchTurn, ReceivedBatch, WaitingBatches};
 use crate::session::stream::deadline::{DeadlineTimer, limited};
 use crate::session::stream::{Stream, StreamError, trace};
 
@@ -90,6 +91,7 @@ pub(super) async fn serve(
     stream.send(&accept).await?;
     let producing = ProduceStream {
         session: Arc::clone(session),
+        disks: session.service().disks().of(partition.members().brokers()),
         stream,
         partition,
         params,
@@ -108,6 +110,7 @@ struct ProduceStream<'a> {
     session: Arc<Session>,
     stream: &'a mut Stream,
     partition: Partition,
+    disks: ReplicaDisks,
     params: ProduceParams,
     producer_state: ProducerState,
     /// Expires at the next check or the earliest deadline in flight, or before.
@@ -138,8 +141,8 @@ enum ProduceEvent {
     Intake(IntakeEvent),
     /// A check is due, or a deadline may have passed.
     Timer,
-    /// The oldest waiting batch has its permit, or has to ask the quota again.
-    Turn(Option<MemoryPermit>),
+    /// The oldest waiting batch has its turn, or has to ask the quota again.
+    Turn(Option<BatchTurn>),
     /// The session ends.
     Ending,
 }
@@ -160,7 +163,7 @@ impl ProduceStream<'_> {
                 ProduceEvent::Intake(IntakeEvent::Frame(frame)) => self.handle_frame(frame).await?,
                 ProduceEvent::Intake(IntakeEvent::End) => self.phase = Phase::Finishing,
                 ProduceEvent::Timer => self.handle_timer().await?,
-                ProduceEvent::Turn(permit) => self.take_turn(self.session.monotonic(), permit),
+                ProduceEvent::Turn(Some(turn)) => self.take_turn(self.session.monotonic(), turn),
                 ProduceEvent::Ending => self.phase = Phase::Ending,
             }
         }
@@ -185,7 +188,7 @@ impl ProduceStream<'_> {
             biased;
             event = poll_fn(|context| producer_state.poll(context)) => ProduceEvent::Batch(event),
             () = session.ending(), if can_end => ProduceEvent::Ending,
-            permit = waiting.turn() => ProduceEvent::Turn(permit),
+            turn = waiting.turn() => ProduceEvent::Turn(turn),
             event = intake.next(&mut stream.receiver, batch_use), if can_read => {
                 ProduceEvent::Intake(event?)
             }
@@ -341,8 +344,9 @@ impl ProduceStream<'_> {
         };
         let (now, bytes, is_cut) = (self.session.monotonic(), next.bytes, next.memory.is_none());
         self.arm_check(now);
-        let request = if is_cut {
-            self.intake.request(bytes)
+
+        let mut request = if is_cut {
+            self.intake.request(bytes).map(BatchTurn::Memory).boxed()
         } else if let Some(delay) = self.producer_state.throttle.poll(bytes) {
             self.waiting.await_quota(now, delay.time);
             return match delay.notice {
@@ -350,31 +354,35 @@ impl ProduceStream<'_> {
                 None => Ok(()),
             };
         } else if self.partition.spec().settings.storage == StorageMode::MEMORY {
-            self.take_turn(now, None);
+            self.take_turn(now, BatchTurn::Append(None));
             return Ok(());
         } else {
-            let disks = self.session.service().disks();
-            disks.request(now, self.session.holder(), bytes)
+            let turn = self.disks.clone().turn(now, self.session.holder(), bytes);
+            turn.map(|turn| BatchTurn::Append(Some(turn))).boxed()
         };
-        match request.now() {
-            Ok(permit) => self.take_turn(now, Some(permit)),
-            Err(request) => self.waiting.await_permit(now, request),
+
+        match request.as_mut().now_or_never() {
+            Some(turn) => self.take_turn(now, turn),
+            None => self.waiting.await_turn(now, request),
         }
         Ok(())
     }
 
-    /// Appends the oldest waiting batch with its permit of the disks. If its frame was cut, the
-    /// permit is memory, and the producer is asked for the batch again.
-    fn take_turn(&mut self, now: Duration, permit: Option<MemoryPermit>) {
+    /// Appends the oldest waiting batch, or asks the producer for it again if its frame was cut.
+    fn take_turn(&mut self, now: Duration, turn: BatchTurn) {
         let Some(mut received) = self.waiting.pop() else {
             unreachable!("only a waiting batch has a turn");
         };
-        if let Some(memory) = received.memory.take() {
-            let admitted = permit.map(|turn| self.session.service().disks().admit(now, turn));
-            self.append(now, received, Some(Box::new((memory, admitted))));
-        } else {
-            self.intake.reserve(permit);
-            self.refuse(now, &received);
+
+        match (turn, received.memory.take()) {
+            (BatchTurn::Append(turn), Some(memory)) => {
+                self.append(now, received, Some(BatchPermits::new(memory, turn)));
+            }
+            (BatchTurn::Memory(memory), None) => {
+                self.intake.reserve(memory);
+                self.refuse(now, &received);
+            }
+            _ => unreachable!("exactly the cut batches wait for memory"),
         }
     }
 
@@ -505,7 +513,18 @@ impl ProduceStream<'_> {
 
     async fn handle_timer(&mut self) -> Result<(), StreamError> {
         let now = self.session.monotonic();
-        self.intake.check_progress(now, &mut self.stream.receiver);
+        if self.intake.follow_recall(&mut self.stream.receiver) {
+            self.producer_state.throttle.cancel();
+            self.waiting.cut();
+        }
+
+        // The partition may have moved.
+        self.disks = self
+            .session
+            .service()
+            .disks()
+            .of(self.partition.members().brokers());
+
         if self.producer_state.expire(now) {
             self.send_acks().await?;
         }
@@ -523,7 +542,7 @@ impl ProduceStream<'_> {
     /// Slows the producer down while the broker has more work than its disks do. Disks that finish
     /// nothing are a fault, for which the producer's timeouts hold.
     async fn check_delay(&mut self, now: Duration) -> Result<(), StreamError> {
-        let disks = self.session.service().disks();
+        let disks = &self.disks;
         let waited = self.waiting.waited(now);
         let is_delayed = waited.is_some() || disks.is_saturated() && !self.is_idle();
         let state = &mut self.producer_state;

@@ -8,10 +8,13 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_net::memory::{MemoryPermit, PendingPermit};
+use futures_util::future::BoxFuture;
+use quorate_net::memory::MemoryPermit;
 use quorate_protocol::PublishHeader;
 
+use crate::quotas::DiskTurn;
 use crate::session::stream::deadline::{DeadlineTimer, limited};
+use crate::transport::CUT_BYTES;
 
 /// A batch that was not handed to the partition.
 pub(super) struct ReceivedBatch {
@@ -27,7 +30,15 @@ pub(super) struct ReceivedBatch {
 enum Awaited {
     Quota(DeadlineTimer),
     /// Memory or the disks, since this time.
-    Permit(PendingPermit, Duration),
+    Turn(BoxFuture<'static, BatchTurn>, Duration),
+}
+
+/// What the oldest batch has got.
+pub(super) enum BatchTurn {
+    /// The memory to receive it again.
+    Memory(MemoryPermit),
+    /// It may be appended. A topic in memory needs no disks.
+    Append(Option<DiskTurn>),
 }
 
 /// Batches in the order they were sent.
@@ -56,6 +67,23 @@ impl WaitingBatches {
         self.batches.push_back(batch);
     }
 
+    /// Cuts all batches, so that the producer is asked for them again.
+    pub(super) fn cut(&mut self) {
+        if self
+            .batches
+            .front()
+            .is_some_and(|oldest| oldest.memory.is_some())
+        {
+            self.awaited = None;
+        }
+
+        for received in &mut self.batches {
+            received.batch.truncate(CUT_BYTES);
+            received.batch = BytesMut::from(received.batch.as_ref());
+            received.memory = None;
+        }
+    }
+
     /// Removes the oldest batch, which gives up its place in a queue.
     pub(super) fn pop(&mut self) -> Option<ReceivedBatch> {
         self.awaited = None;
@@ -73,15 +101,15 @@ impl WaitingBatches {
         self.awaited = Some(Box::new(Awaited::Quota(timer)));
     }
 
-    pub(super) fn await_permit(&mut self, now: Duration, request: PendingPermit) {
-        self.awaited = Some(Box::new(Awaited::Permit(request, now)));
+    pub(super) fn await_turn(&mut self, now: Duration, request: BoxFuture<'static, BatchTurn>) {
+        self.awaited = Some(Box::new(Awaited::Turn(request, now)));
     }
 
     /// How long the oldest batch has waited for memory or the disks.
     pub(super) fn waited(&self, now: Duration) -> Option<Duration> {
         match self.awaited.as_deref()? {
             Awaited::Quota(_) => None,
-            Awaited::Permit(_, since) => Some(now.saturating_sub(*since)),
+            Awaited::Turn(_, since) => Some(now.saturating_sub(*since)),
         }
     }
 
@@ -91,18 +119,18 @@ impl WaitingBatches {
         oldest.is_some_and(|(batch, waited)| waited >= limited(batch.header.deadline_ms))
     }
 
-    /// Resolves with the awaited permit, or with `None` when the quota is to be asked again.
+    /// Resolves with the awaited turn, or with `None` when the quota is to be asked again.
     /// Cancel-safe.
-    pub(super) async fn turn(&mut self) -> Option<MemoryPermit> {
-        let permit = match self.awaited.as_deref_mut() {
+    pub(super) async fn turn(&mut self) -> Option<BatchTurn> {
+        let turn = match self.awaited.as_deref_mut() {
             None => pending().await,
             Some(Awaited::Quota(timer)) => {
                 timer.expired().await;
                 None
             }
-            Some(Awaited::Permit(request, _)) => Some(request.await),
+            Some(Awaited::Turn(request, _)) => Some(request.await),
         };
         self.awaited = None;
-        permit
+        turn
     }
 }

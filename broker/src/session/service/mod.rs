@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{BrokerId, ByteSize, GroupId, PartitionId, ProducerId, SessionId, TopicId};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use crate::audit::Audit;
 use crate::auth::{AccessRecorder, Authorizer, CertificateAuthority, PrincipalKey};
@@ -66,8 +66,7 @@ pub struct ServiceParts {
 pub struct Service {
     parts: ServiceParts,
     limits: RwLock<Arc<LimitsConfig>>,
-    disks: Arc<DiskAdmission>,
-    readers_wait: Notify,
+    disks: DiskAdmission,
     quotas: Arc<Quotas>,
     fairness: Arc<Fairness>,
     /// How many sessions there have been since the start.
@@ -105,7 +104,6 @@ impl Service {
         account.set_bytes_max(Purpose::Producers, parts.memory.get());
         Arc::new(Self {
             disks: DiskAdmission::new(Arc::clone(&parts.clock)),
-            readers_wait: Notify::new(),
             quotas: Quotas::new(Arc::clone(&parts.clock), Arc::clone(&parts.metrics)),
             fairness: Fairness::new(parts.metrics.fairness_paced.clone()),
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
@@ -310,13 +308,8 @@ impl Service {
         self.parts.partitions.memory()
     }
 
-    /// Notified regularly while readers wait for memory.
-    pub(crate) const fn readers_wait(&self) -> &Notify {
-        &self.readers_wait
-    }
-
     /// Admits batches to the disks.
-    pub(super) const fn disks(&self) -> &Arc<DiskAdmission> {
+    pub(super) const fn disks(&self) -> &DiskAdmission {
         &self.disks
     }
 

@@ -1,12 +1,13 @@
 //! The account of a broker's memory, which its gateway shares. No I/O, no clock.
 //!
 //! Whatever grows with traffic takes a [`MemoryPermit`] before it allocates, and keeps it for as
-//! long as the buffer. `purpose` divides the account, and `pool` shares one part between clients.
-//! `docs/internals/memory.md` lists the users.
+//! long as the buffer. `purpose` divides the account, `pool` shares one part between clients, and
+//! `party` limits the slow ones. `docs/internals/memory.md` lists the users.
 //!
 //! A task must not wait for memory of a purpose while it holds some of the same purpose that only
 //! its own progress would free.
 
+mod party;
 mod pool;
 mod purpose;
 
@@ -14,10 +15,13 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
+pub use crate::memory::party::{Party, REVIEW_INTERVAL};
 pub use crate::memory::pool::Holder;
 use crate::memory::pool::{PurposePool, QueuePlace};
 pub use crate::memory::purpose::Purpose;
@@ -31,6 +35,9 @@ struct Balances {
     of_all: u64,
     /// One bit for each purpose that has waiting requests.
     awaited: u16,
+    last_party: u64,
+    /// Notified when a review has recalled memory.
+    recalls: Arc<Notify>,
 }
 
 #[expect(clippy::indexing_slicing, reason = "each purpose has a pool")]
@@ -103,6 +110,8 @@ impl MemoryAccount {
             of_work: 0,
             of_all: 0,
             awaited: 0,
+            last_party: 0,
+            recalls: Arc::default(),
         })))
     }
 
@@ -137,10 +146,60 @@ impl MemoryAccount {
         balances.limit(purpose).saturating_sub(used)
     }
 
-    /// The bytes that one connection holds for a purpose.
+    /// Whether a holder may write output of an unknown size, which it counts afterwards. If not,
+    /// a request for `usual_bytes` waits.
     #[must_use]
-    pub fn held_by_connection(&self, purpose: Purpose, holder: Holder) -> u64 {
-        self.0.lock().pool(purpose).held_by_connection(holder)
+    pub fn has_room_for(&self, purpose: Purpose, holder: Holder, usual_bytes: u64) -> bool {
+        let balances = self.0.lock();
+        let pool = balances.pool(purpose);
+        let limit = balances.limit(purpose);
+        pool.used < limit && pool.pace_allows(limit, holder, usual_bytes)
+    }
+
+    /// A party of which nothing is known yet.
+    #[must_use]
+    pub fn new_party(&self) -> Party {
+        let mut balances = self.0.lock();
+        balances.last_party += 1;
+        Party(balances.last_party)
+    }
+
+    /// Finds the slow parties. The owner of the account calls it every [`REVIEW_INTERVAL`].
+    pub fn review(&self) {
+        let recalled = Purpose::ALL.map(|purpose| self.change(purpose, PurposePool::review));
+        if recalled.contains(&true) {
+            self.recalls().notify_waiters();
+        }
+    }
+
+    fn recalls(&self) -> Arc<Notify> {
+        Arc::clone(&self.0.lock().recalls)
+    }
+
+    /// Whether a party has to give up its memory. That is true once for each review that asks it.
+    #[must_use]
+    pub fn take_recall(&self, purpose: Purpose, party: Party) -> bool {
+        self.0
+            .lock()
+            .update(purpose, |pool| pool.parties.take_recall(party))
+    }
+
+    /// Resolves when a party has to give up its memory. Cancel-safe.
+    pub async fn recalled(&self, purpose: Purpose, party: Party) {
+        let recalls = self.recalls();
+        loop {
+            let next = recalls.notified();
+            if self.take_recall(purpose, party) {
+                return;
+            }
+            next.await;
+        }
+    }
+
+    /// How long the oldest request for a purpose has waited, in whole intervals.
+    #[must_use]
+    pub fn longest_wait(&self, purpose: Purpose) -> Duration {
+        REVIEW_INTERVAL * self.0.lock().pool(purpose).longest_wait()
     }
 
     /// Whether a request waits for memory of a purpose.
@@ -168,6 +227,13 @@ impl MemoryAccount {
         permit
     }
 
+    /// As [`Self::charge`], and counts the bytes for a holder.
+    pub fn charge_to(&self, purpose: Purpose, holder: Holder, bytes: u64) -> MemoryPermit {
+        let mut permit = self.permit(purpose, Some(holder), 0);
+        permit.resize(bytes);
+        permit
+    }
+
     /// Takes memory if that needs no wait.
     #[must_use]
     pub fn try_take(&self, purpose: Purpose, holder: Holder, bytes: u64) -> Option<MemoryPermit> {
@@ -176,8 +242,8 @@ impl MemoryAccount {
 
     /// Queues a request at once; the future resolves when it is granted.
     ///
-    /// An identity leaves an eighth of the limit to others, and a connection gets no more once it
-    /// holds as much as is left. A request of any size is granted in the end.
+    /// An identity leaves an eighth of the limit to others, and slow parties leave half.
+    /// A request of any size is granted in the end.
     pub fn take(&self, purpose: Purpose, holder: Holder, bytes: u64) -> PendingPermit {
         PendingPermit {
             place: self.change(purpose, |pool, limit| pool.request(limit, holder, bytes)),
@@ -228,16 +294,32 @@ impl MemoryPermit {
 
     /// Corrects its size to that of the buffer, whatever the limits are.
     pub fn resize(&mut self, bytes: u64) {
-        let (holder, old) = (self.holder, std::mem::replace(&mut self.bytes, bytes));
+        self.replace(bytes, false);
+    }
+
+    /// Returns all bytes because they have been passed on, as dropping the permit does. Unlike a
+    /// correction of the size, that shows the pace of the party.
+    pub fn release(&mut self) {
+        self.replace(0, true);
+    }
+
+    fn replace(&mut self, bytes: u64, is_used: bool) {
+        let old = std::mem::replace(&mut self.bytes, bytes);
         if old != bytes {
-            self.account
-                .change(self.purpose, |pool, _| pool.replace(holder, old, bytes));
+            self.account.change(self.purpose, |pool, _| {
+                pool.replace(self.holder, old, bytes, is_used)
+            });
         }
     }
 
     /// Counts more memory for the same purpose and holder, whatever the limits are.
     pub fn charge_beside(&self, bytes: u64) -> Self {
-        let mut permit = self.account.permit(self.purpose, self.holder, 0);
+        // The broker's own work frees it, which shows nothing about the party.
+        let holder = self.holder.map(|holder| Holder {
+            party: None,
+            ..holder
+        });
+        let mut permit = self.account.permit(self.purpose, holder, 0);
         permit.resize(bytes);
         permit
     }
@@ -254,7 +336,7 @@ impl MemoryPermit {
 
 impl Drop for MemoryPermit {
     fn drop(&mut self) {
-        self.resize(0);
+        self.release();
     }
 }
 

@@ -6,13 +6,11 @@ use std::iter::from_fn;
 use proptest::prelude::*;
 
 use super::Purpose::{Caches, Connections, MemoryTopics, Producers, Readers, Replication};
+use super::party::{FREE_BYTES, RECALL_REVIEWS, SLOW_REVIEWS_MAX, STOPPED_REVIEWS};
 use super::*;
 
 fn identity(identity: u64) -> Holder {
-    Holder {
-        identity,
-        connection: None,
-    }
+    Holder::of(identity)
 }
 
 fn limited(bytes: u64) -> MemoryAccount {
@@ -44,14 +42,14 @@ fn identity_leaves_an_eighth_to_the_others() {
 }
 
 #[test]
-fn connection_leaves_half_to_its_identity() {
+fn section_leaves_half_to_its_identity() {
     let account = limited(8_000);
-    let [stuck, other] = [1, 2].map(|connection| Holder {
-        identity: 1,
-        connection: Some(connection),
+    let [stuck, other] = [1, 2].map(|section| Holder {
+        section: Some(section),
+        ..identity(1)
     });
     let _held = fill(&account, Readers, stuck);
-    assert_eq!(account.held_by_connection(Readers, stuck), 4_100);
+    assert_eq!(account.used(Readers), 4_100);
     let _waits = account.take(Readers, stuck, 1).now().unwrap_err();
     assert!(account.try_take(Readers, other, 1_000).is_some());
 }
@@ -158,23 +156,135 @@ async fn release_wakes_the_task_that_waits() {
     tokio::task::yield_now().await;
     assert!(!task.is_finished());
     drop(held);
-    let woken = tokio::time::timeout(std::time::Duration::from_secs(1), task);
+    let woken = tokio::time::timeout(Duration::from_secs(1), task);
     assert_eq!(woken.await.unwrap().unwrap().bytes(), 50);
+}
+
+const BATCH: u64 = 1 << 20;
+
+/// A batch for a party, if it gets one at once. All parties have the same identity.
+fn batch_for(account: &MemoryAccount, party: u64) -> Result<MemoryPermit, PendingPermit> {
+    account
+        .take(Readers, identity(1).paced_by(Party(party)), BATCH)
+        .now()
+}
+
+fn batches_for(account: &MemoryAccount, parties: std::ops::Range<u64>) -> Vec<MemoryPermit> {
+    parties
+        .filter_map(|party| batch_for(account, party).ok())
+        .collect()
+}
+
+/// Lets reviews pass, and returns the parties that the last one has recalled.
+fn recalled_after(account: &MemoryAccount, reviews: u32) -> Vec<u64> {
+    (0..reviews).for_each(|_| account.review());
+    (0..100)
+        .filter(|party| account.take_recall(Readers, Party(*party)))
+        .collect()
+}
+
+#[test]
+fn one_slow_party_gets_half_of_a_pool() {
+    let account = limited(16 * BATCH);
+
+    let held: Vec<_> = from_fn(|| batch_for(&account, 1).ok()).collect();
+    let _waits = batch_for(&account, 1).unwrap_err();
+
+    assert_eq!(held.len(), 8);
+    assert!(batch_for(&account, 2).is_ok());
+    assert!(recalled_after(&account, STOPPED_REVIEWS).is_empty());
+    assert_eq!(
+        account.longest_wait(Readers),
+        REVIEW_INTERVAL * STOPPED_REVIEWS
+    );
+    assert_eq!(recalled_after(&account, 1), [1]);
+}
+
+#[test]
+fn proven_party_passes_any_number_of_new_ones() {
+    let account = limited(16 * BATCH);
+    let fast = 0;
+    drop(batch_for(&account, fast));
+
+    let _crowd: Vec<_> = (1..1_000).map(|party| batch_for(&account, party)).collect();
+
+    assert_eq!(account.used(Readers), 12 * BATCH);
+    for _ in 0..10 {
+        assert!(batch_for(&account, fast).is_ok());
+        account.review();
+    }
+    account.review();
+    assert!(batch_for(&account, fast).is_err(), "its proof has lapsed");
+}
+
+#[test]
+fn small_request_needs_no_proof() {
+    let account = limited(16 * BATCH);
+    let _slow = account.charge_to(Readers, identity(1).paced_by(Party(1)), 13 * BATCH);
+    let take = |bytes| account.try_take(Readers, identity(1).paced_by(Party(2)), bytes);
+
+    assert!(take(FREE_BYTES + 1).is_none());
+    assert!(take(FREE_BYTES).is_some());
+}
+
+#[test]
+fn unused_reservation_proves_nothing() {
+    let account = limited(16 * BATCH);
+    batch_for(&account, 0).unwrap().resize(0);
+
+    let _crowd = batches_for(&account, 1..20);
+
+    assert!(batch_for(&account, 0).is_err());
+}
+
+#[test]
+fn newest_slow_parties_beyond_half_are_recalled() {
+    let account = limited(16 * BATCH);
+    let _first = batches_for(&account, 10..18);
+    account.review();
+    let later = batches_for(&account, 0..4);
+    let newcomer = batch_for(&account, 50).unwrap_err();
+
+    assert!(recalled_after(&account, RECALL_REVIEWS).is_empty());
+    assert_eq!(recalled_after(&account, 1), [0, 1, 2, 3]);
+    drop(later);
+    assert!(newcomer.now().is_ok());
+
+    let again = batch_for(&account, 0).unwrap_err();
+    assert!(recalled_after(&account, SLOW_REVIEWS_MAX - 1).is_empty());
+    let again = again.now().unwrap_err();
+    account.review();
+    assert!(again.now().is_ok());
+}
+
+#[test]
+fn nothing_is_recalled_while_none_waits_or_the_queue_moves() {
+    let account = limited(16 * BATCH);
+    let mut held = batches_for(&account, 0..12);
+    assert!(recalled_after(&account, 10).is_empty());
+
+    let _crowd: Vec<_> = (20..30).map(|party| batch_for(&account, party)).collect();
+    held.truncate(10);
+    assert!(recalled_after(&account, 1).is_empty());
+
+    held.truncate(9);
+    assert_eq!(recalled_after(&account, 1), [8]);
 }
 
 proptest! {
     #[test]
     fn every_request_is_served_and_all_memory_returns(
-        steps in prop::collection::vec((0..5_u8, 0..4_usize, 0..3_u64, 0..3_u64, 0..900_u64), 1..200),
+        steps in prop::collection::vec((0..6_u8, 0..4_usize, 0..3_u64, 0..3_u64, 0..90_000_u64), 1..200),
     ) {
-        let account = MemoryAccount::new(4_000);
+        let account = MemoryAccount::new(400_000);
         let (mut waiting, mut held) = (Vec::new(), VecDeque::new());
-        for (step, purpose, identity, connection, bytes) in steps {
-            let holder = Holder { identity, connection: Some(connection) };
+        for (step, purpose, identity, party, bytes) in steps {
+            let holder = Holder { identity, section: Some(party), party: Some(Party(party)) };
             match step {
                 0 => drop(held.pop_front()),
                 1 => drop(waiting.pop()),
                 2 => held.extend(granted(&mut waiting)),
+                3 => account.review(),
                 _ => waiting.push(account.take(Purpose::ALL[purpose], holder, bytes)),
             }
         }
