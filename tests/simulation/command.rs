@@ -26,6 +26,7 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --traffic N     print what the brokers of a cluster of N send to each other, without faults
   --outage N      every handler fails for --seconds, in groups with 12 and with N jobs; the last option
   --links         run the simulated cells of the table of narrow links, or those in LINK_CELLS
+  --slow CELL     run a cell of the table of what can be slow, or `all`; the last option
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
@@ -51,6 +52,8 @@ pub(crate) enum Command {
     Outage(Batch, u64),
     /// Run the table of narrow links.
     Links { aloud: bool },
+    /// Run a cell of the table of what can be slow.
+    Slow { cell: String, aloud: bool },
     /// Write a copy of the source with planted bugs.
     Plant(PathBuf),
     /// Find out how many seeds it takes to detect these bugs.
@@ -128,6 +131,10 @@ impl Command {
                 "--links" => {
                     let aloud = arguments.iter().any(|one| one == "--aloud");
                     return Ok(Self::Links { aloud });
+                }
+                "--slow" => {
+                    let cell = value()?.clone();
+                    return Ok(Self::Slow { cell, aloud });
                 }
                 "--hunt" => hunts = true,
                 "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),

@@ -93,6 +93,8 @@ mod run;
 #[cfg(simulator)]
 mod scenario;
 #[cfg(simulator)]
+mod slowness;
+#[cfg(simulator)]
 mod socket;
 #[cfg(simulator)]
 #[path = "../../broker/tests/broker/spool/simulated.rs"]
@@ -141,6 +143,7 @@ fn main() -> std::process::ExitCode {
         Ok(Command::Outage(batch, jobs)) => outage::run(&batch, jobs),
         Ok(Command::Traffic(brokers)) => traffic::count(brokers),
         Ok(Command::Links { aloud }) => narrow_links::run(aloud),
+        Ok(Command::Slow { cell, aloud }) => slowness::run(&cell, aloud),
         Ok(Command::Seed(options)) => batch::run_here(options),
         Err(usage) => {
             eprintln!("{usage}");

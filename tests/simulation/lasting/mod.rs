@@ -70,6 +70,8 @@ use crate::{clock, damage, trace};
 
 pub(crate) use elections::{SCENARIOS, check_elections};
 pub(crate) use setup::{Setup, prepare};
+pub(crate) use slow_disks::terms_of;
+pub(crate) use stage::wait_until_healthy;
 
 /// When the second and the third round of probes begin. The status is checked between them.
 const ROUNDS: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(35)];

@@ -88,11 +88,15 @@ fn watch_alarms(stage: &Stage, world: &mut World, end: Duration) -> Result<(), S
 fn terms(stage: &Stage, world: &mut World) -> Result<BTreeMap<String, u64>, String> {
     let admin = stage.witness.admin();
     run(world, "L10 a broker gives no status", async move {
-        let metadata = admin.cluster_status().await?.metadata.term;
-        let mut terms = BTreeMap::from([("the metadata".to_owned(), metadata.get())]);
-        for one in admin.cluster_partitions().await? {
-            terms.insert(format!("{}/{}", one.topic, one.partition), one.term.get());
-        }
-        Ok(terms)
+        terms_of(&admin).await
     })
+}
+
+pub(crate) async fn terms_of(admin: &quorate::Admin) -> quorate::Result<BTreeMap<String, u64>> {
+    let metadata = admin.cluster_status().await?.metadata.term;
+    let mut terms = BTreeMap::from([("the metadata".to_owned(), metadata.get())]);
+    for one in admin.cluster_partitions().await? {
+        terms.insert(format!("{}/{}", one.topic, one.partition), one.term.get());
+    }
+    Ok(terms)
 }

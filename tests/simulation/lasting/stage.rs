@@ -242,7 +242,7 @@ async fn fill(
 
 /// Waits until the status is `ok`, so that any later alarm is caused by the fault, and until the
 /// preferred leaders lead.
-pub(super) async fn wait_until_healthy(client: &Client) -> quorate::Result<()> {
+pub(crate) async fn wait_until_healthy(client: &Client) -> quorate::Result<()> {
     let admin = client.admin();
     loop {
         let status = admin.cluster_status().await?;
