@@ -40,7 +40,7 @@ const RECONNECTS: &str = "the dialling broker reconnects";
 pub(crate) async fn run(hub: Arc<Hub>, peer: Arc<Peer>) {
     let removed = peer.removed.clone();
     removed
-        .run_until_cancelled(keep_connected(&hub, &peer))
+        .run_until_cancelled(Box::pin(keep_connected(&hub, &peer)))
         .await;
     peer.close();
 }

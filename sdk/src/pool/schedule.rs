@@ -145,7 +145,7 @@ impl DialSchedule {
         }
 
         let failed = self.failure(target);
-        let earlier = self.outage.or(failed.map(|failed| failed.series));
+        let earlier = self.outage.or_else(|| failed.map(|failed| failed.series));
         let since = earlier.map_or(now, |series| series.since);
         let pause = rule.after(now.saturating_sub(since));
         let series = DialSeries {
@@ -193,7 +193,7 @@ impl DialSchedule {
     ) {
         if !is_connected {
             // This broker may have been down for much longer than the others.
-            self.outage.get_or_insert(DialSeries {
+            self.outage.get_or_insert_with(|| DialSeries {
                 since: dial.began,
                 due: dial.series.due.min(now),
             });

@@ -55,8 +55,7 @@ pub(super) async fn create_topics(
             .partitions(partitions)
             .replicas(brokers.len().try_into().unwrap())
             .await?;
-        for partition in (0..partitions).map(|number| PartitionId::new(number.try_into().unwrap()))
-        {
+        for partition in (0..partitions).map(PartitionId::new) {
             admin
                 .move_partition(topic, partition, brokers.iter().copied())
                 .await?;
