@@ -160,7 +160,11 @@ def winner(row: Row, others: dict[str, Other]) -> str | None:
 def headline(row: Row, result: Result, rivals: list[str]) -> str:
     """A line of the README's table."""
     others = current_rivals(result)
-    shown = {name: show(other["value"], row.metric, own=False) for name, other in others.items()}
+    shown = {
+        name: show(value, row.metric, own=False)
+        for name, other in others.items()
+        if (value := other["value"])
+    }
     shown["quorate"] = show(result["value"][0], row.metric)
     if best := winner(row, others):
         shown[best] = f"**{shown[best]}**"
