@@ -141,8 +141,8 @@ impl Dedup {
         self.window.age(log_time);
     }
 
-    /// Applies the time of a committed entry of any kind, so that a partition which nobody writes
-    /// to can shrink. Returns whether memory may have been freed.
+    /// Applies the time of a committed entry of any kind, so that a partition without producers
+    /// can shrink. Returns whether memory may have been freed.
     pub(crate) fn expire_receipts(&mut self, log_time: HybridTime) -> bool {
         self.producers.applied.expire_receipts(log_second(log_time))
     }
