@@ -61,7 +61,8 @@ pub(crate) fn open_data(
         path: root.clone(),
         source,
     };
-    let (id, cluster) = (config.node.id, &config.node.cluster);
+    let id = config.node.id;
+    let cluster = &config.node.cluster;
     let used = DataDir::exists(storage, root).map_err(failed)?
         || !has_no_group(storage, root).map_err(failed)?;
     if used {
@@ -181,7 +182,8 @@ fn is_listed(config: &Config) -> bool {
 
 /// Records the configured brokers as the cluster's first members.
 fn create_origin(config: &Config, environment: &Environment) -> Result<ClusterOrigin, StartError> {
-    let (node, listeners) = (&config.node, &config.listeners);
+    let node = &config.node;
+    let listeners = &config.listeners;
     let mut seeds = config.peers.clone();
     if seeds.is_empty() {
         let address = listeners.advertise_peer.clone();
@@ -191,6 +193,7 @@ fn create_origin(config: &Config, environment: &Environment) -> Result<ClusterOr
             address: address.unwrap_or_else(|| listeners.peer.to_string()),
         });
     }
+
     let origin = ClusterOrigin::new_cluster(node.id, seeds);
     let saved = origin.save(&environment.storage, &node.data_dir);
     saved.map_err(metadata::MetadataStartError::from)?;
@@ -204,18 +207,20 @@ fn create_origin(config: &Config, environment: &Environment) -> Result<ClusterOr
 /// The directory was used before, this broker has been in a cluster or is not among the listed
 /// ones, or the disk returned an error.
 pub fn format(config: &Config, environment: &Environment) -> Result<(), StartError> {
-    let (id, root) = (config.node.id, &config.node.data_dir);
     if !is_listed(config) {
-        return Err(StartError::NotListed(id));
+        return Err(StartError::NotListed(config.node.id));
     }
+
+    let root = &config.node.data_dir;
     let used = DataDir::exists(&environment.storage, root).map_err(|source| StartError::Io {
         path: root.clone(),
         source,
-    });
-    if used? {
+    })?;
+    if used {
         return Err(StartError::AlreadyInitialised(root.clone()));
     }
     check_never_member(config, environment)?;
+
     // Keeps the directory locked until its file `founding` is written.
     let _data = create_data(config, environment)?;
     create_origin(config, environment).map(drop)
@@ -250,7 +255,8 @@ mod tests {
     #[test]
     fn directory_is_fresh_until_a_group_is_complete() {
         let storage: Arc<dyn Storage> = Arc::new(SimulatedStorage::inline());
-        let (root, group) = (Path::new("/data"), Path::new("/data/g/0-1"));
+        let root = Path::new("/data");
+        let group = Path::new("/data/g/0-1");
         assert!(has_no_group(&storage, root).unwrap());
         for dir in [root, Path::new("/data/g"), group] {
             storage.create_dir(dir).unwrap();

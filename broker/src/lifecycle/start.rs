@@ -1,6 +1,8 @@
 //! Starts the components of a broker in order: data directory, Raft groups, metadata, sessions,
 //! listener.
 
+mod watchers;
+
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -8,9 +10,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_net::memory::MemoryAccount;
-use quorate_protocol::internal::levels::{
-    BROKER_HEARTBEAT_LEVEL, JOURNAL_LEVEL, LATER_CHECKPOINT_LEVEL,
-};
 use quorate_protocol::{ByteSize, HybridTime, StorageId};
 use quorate_storage::{DataDir, KnownStarts, StateLogLocation, Storage};
 use tokio::runtime::Handle;
@@ -21,10 +20,6 @@ use tokio_util::task::TaskTracker;
 use crate::alarms::OwnState;
 use crate::audit::Audit;
 use crate::auth::CertificateAuthority;
-use crate::certificates::files::CertificateFiles;
-use crate::certificates::issuers::trusted_issuers;
-use crate::certificates::rule_files::watch_rules;
-use crate::certificates::validity::CertificateWatch;
 use crate::clock::{CheckedClock, Clock};
 use crate::config::Config;
 use crate::consumer_groups::{ConsumerGroups, GroupParts};
@@ -39,19 +34,15 @@ use crate::lifecycle::raft_config::replication_config;
 use crate::lifecycle::recovery_log::log_recovery;
 use crate::lifecycle::reload::Reloader;
 use crate::lifecycle::sockets::{CLIENTS, PEERS, bind};
+use crate::lifecycle::start::watchers::follow_level;
 use crate::lifecycle::tls::load_certificates;
 use crate::metadata::{ClusterOrigin, LocalStatus, Metadata, members_from_seeds};
 use crate::metrics::{Metrics, Task, Tracer};
 use crate::monitor::Monitor;
-use crate::monitor::clock_skew::ClockWatch;
 use crate::monitor::components::Components;
-use crate::monitor::disk::{Disk, DiskWatch};
-use crate::monitor::disk_faults::DiskFaults;
-use crate::monitor::failures::{FailureWatch, watch_audit_log, watch_failed_tasks};
-use crate::monitor::memory::watch_memory;
-use crate::monitor::open_files::watch_open_files;
+use crate::monitor::disk::Disk;
+use crate::monitor::failures::FailureWatch;
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
-use crate::monitor::thread_load::watch_thread_load;
 use crate::partition::Registry;
 use crate::partition::phase::BrokerPhase;
 use crate::peers::{Channel, Peers};
@@ -98,11 +89,14 @@ async fn start(
     let clock = Arc::clone(&environment.clock);
     let disk = Disk::new(environment.storage, &config.node.data_dir, clock);
     environment.storage = disk.volume();
+
     let (data, fresh) = open_data(&config, mode, &environment)?;
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
     let peer = bind(PEERS, config.listeners.peer, &environment)?;
     let starting_point = starting_point(&config, mode, fresh, &environment)?;
-    let (stop, transport) = (CancellationToken::new(), TaskTracker::new());
+
+    let stop = CancellationToken::new();
+    let transport = TaskTracker::new();
     let certificates = load_certificates(&config, &environment)?;
     let quic = quic_threads::start(config.node.threads, &transport, &stop, &metrics);
     let startup = Startup {
@@ -131,10 +125,12 @@ async fn start(
         client: client.address,
         peer: peer.address,
     };
+
     startup.watch_certificates(certificates);
     let crashes = startup.count_crashes();
     let peers = startup.start_peers(peer.socket, &starting_point)?;
     startup.watch_clocks(&peers);
+
     let used = !starting_point.fresh;
     let groups = startup.start_groups(&peers, used)?;
     let registry = startup.registry(&groups);
@@ -146,6 +142,7 @@ async fn start(
         task = startup.metrics.essential_task_failed() => return Err(StartError::TaskFailed(task)),
         started = startup.start_metadata(&groups, &registry, &peers, addresses, starting_point) => started?,
     };
+
     startup.start_until_stopped(
         Task::background("membership file"),
         membership.update(metadata.watch(), used).await?,
@@ -156,6 +153,7 @@ async fn start(
     startup.watch_descriptors();
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
+
     let service = Service::new(startup.session_parts(metadata.clone(), registry));
     let listener = Arc::new(startup.listen(client.socket)?);
     let lower = LowerLayers {
@@ -168,33 +166,6 @@ async fn start(
     log_ready(&startup, addresses, startup.since(began));
     drop(unfinished.disarm());
     Ok(broker)
-}
-
-/// Lets the groups use the journal, broker heartbeats and snapshots with a later checkpoint, each
-/// as soon as no version without it can be started in the cluster.
-async fn follow_level(mut level: watch::Receiver<u16>, groups: RaftGroups) {
-    if level
-        .wait_for(|level| *level >= JOURNAL_LEVEL)
-        .await
-        .is_ok()
-    {
-        groups.partitions.permit_journal();
-    }
-    if level
-        .wait_for(|level| *level >= BROKER_HEARTBEAT_LEVEL)
-        .await
-        .is_ok()
-    {
-        groups.partitions.permit_broker_heartbeats();
-    }
-    if level
-        .wait_for(|level| *level >= LATER_CHECKPOINT_LEVEL)
-        .await
-        .is_ok()
-    {
-        groups.metadata.permit_later_checkpoints();
-        groups.partitions.permit_later_checkpoints();
-    }
 }
 
 /// The bound addresses.
@@ -251,11 +222,6 @@ impl Startup {
         self.start_task(task, self.stop.clone().run_until_cancelled_owned(work));
     }
 
-    fn watch_clocks(&self, peers: &Peers) {
-        let clocks = ClockWatch::new(self.config.node.id, Arc::clone(&self.clock), peers.clone());
-        self.start_task(Task::essential("clocks"), clocks.run(self.stop.clone()));
-    }
-
     fn count_crashes(&self) -> Crashes {
         let file = RunningFile::new(&self.environment.storage, self.data.root());
         let crashes = file.crashes(Duration::from_micros(self.environment.clock.now_micros()));
@@ -292,6 +258,7 @@ impl Startup {
             Task::background("feature level of replicas"),
             follow_level(levels, groups.clone()),
         );
+
         let sessions = TaskTracker::new();
         let (report, exit) = watch::channel(None);
         let stop = self.stop.clone();
@@ -319,44 +286,8 @@ impl Startup {
             Task::essential("state of the replicas"),
             watch.watch_state(groups.clone(), metadata.clone(), faults),
         );
-        let dir = data.root().to_owned();
-        self.start_until_stopped(
-            Task::essential("contact with the cluster"),
-            Arc::clone(&service).watch_contact(),
-        );
-        self.start_until_stopped(
-            Task::background("quotas"),
-            Arc::clone(&service).follow_quotas(),
-        );
-        self.start_until_stopped(
-            Task::background("delays"),
-            Arc::clone(&service).follow_delays(),
-        );
-        if let Some(log) = self.environment.audit.clone() {
-            let status = Arc::clone(&self.local_status);
-            let stop = stop.clone();
-            self.start_task(
-                Task::background("audit log"),
-                watch_audit_log(log, status, stop),
-            );
-        }
-        self.start_until_stopped(
-            Task::essential("leaders"),
-            Arc::clone(&service).follow_leaders(),
-        );
-        self.watch_own_thread();
-        self.start_until_stopped(
-            Task::background("memory"),
-            watch_memory(service.clone(), self.own_state.clone()),
-        );
-        let local_status = Arc::clone(&self.local_status);
-        let metrics = Arc::clone(&self.metrics);
-        let config = &self.config.storage;
-        let disk = DiskWatch::new(config, self.disk.clone(), dir, local_status, metrics);
-        self.start_task(
-            Task::background("disk space"),
-            disk.run(Arc::clone(&service), stop.clone()),
-        );
+        self.watch_service(&service);
+
         Broker {
             reloader: self.reloader(&service, &listener, &metadata),
             address: addresses.client,
@@ -381,59 +312,6 @@ impl Startup {
             reload: Arc::clone(&self.reload),
             data,
         }
-    }
-
-    fn disk_faults(&self, metadata: &Metadata) -> DiskFaults {
-        DiskFaults {
-            deleted_files: self.disk.deleted_files(),
-            failed_probes: [0; 2],
-            device: Arc::clone(&self.device),
-            health: Arc::clone(&self.disk.health),
-            data_dir: self.data.root().to_owned(),
-            registry: metadata.registry().clone(),
-            own_state: Arc::clone(&self.own_state),
-            metrics: Arc::clone(&self.metrics),
-        }
-    }
-
-    /// Starts the tasks that keep the tables of the metadata from filling up unnoticed.
-    fn watch_tables(&self, metadata: &Metadata) {
-        let (tls, gateway) = (Arc::clone(&self.tls), self.config.gateway.as_ref());
-        let has_tokens_file = gateway.is_some_and(|gateway| gateway.tokens_file.is_some());
-        let trusted = move || trusted_issuers(&tls, has_tokens_file);
-        self.start_until_stopped(
-            Task::background("expiry of revocations"),
-            metadata.clone().expire_revocations(trusted),
-        );
-        self.start_until_stopped(
-            Task::background("tables of the metadata"),
-            metadata.clone().watch_tables(Arc::clone(&self.metrics)),
-        );
-    }
-
-    fn watch_tasks(&self) {
-        let alarm = watch_failed_tasks(Arc::clone(&self.metrics), Arc::clone(&self.own_state));
-        self.start_until_stopped(Task::essential("alarm for failed tasks"), alarm);
-    }
-
-    fn watch_descriptors(&self) {
-        if let Some(account) = self.device.open_files() {
-            self.start_until_stopped(
-                Task::background("open files"),
-                watch_open_files(account, Arc::clone(&self.own_state)),
-            );
-        }
-    }
-
-    fn watch_own_thread(&self) {
-        self.start_until_stopped(
-            Task::background("thread load"),
-            watch_thread_load(
-                Arc::clone(&self.environment.clock),
-                Arc::clone(&self.local_status),
-                Arc::clone(&self.metrics),
-            ),
-        );
     }
 
     /// Creates the reloader, and registers it with the metadata.
@@ -482,45 +360,6 @@ impl Startup {
             .send_heartbeats(lower.groups.clone(), self.stop.clone());
         self.start_task(Task::essential("heartbeats"), heartbeats);
         monitor
-    }
-
-    /// Starts the tasks that validate, renew and reload the certificate.
-    fn watch_certificates(&self, files: CertificateFiles) {
-        let clock = Arc::clone(&self.clock);
-        let status = Arc::clone(&self.local_status);
-        let tls = Arc::clone(&self.tls);
-        let metrics = Arc::clone(&self.metrics);
-        let certificate =
-            CertificateWatch::new(tls, clock, status, Arc::clone(&self.own_state), metrics);
-        self.start_task(
-            Task::background("certificate"),
-            certificate.run(self.stop.clone()),
-        );
-        self.start_until_stopped(
-            Task::essential("trusted CAs"),
-            Arc::clone(&self.tls).follow_trust(self.clock()),
-        );
-        let status = Arc::clone(&self.local_status);
-        let reload = Arc::clone(&self.reload);
-        let renewal = files.renewal(self.clock(), &reload, self.environment.random_u64());
-        self.start_until_stopped(
-            Task::background("certificate renewal"),
-            renewal.run(Arc::clone(&self.device)),
-        );
-        self.start_until_stopped(
-            Task::background("identity rules"),
-            watch_rules(
-                Arc::clone(&self.tls),
-                Arc::clone(&self.own_state),
-                Arc::clone(&self.device),
-            ),
-        );
-        let own_state = Arc::clone(&self.own_state);
-        let threads = Arc::clone(&self.device);
-        self.start_until_stopped(
-            Task::background("certificate files"),
-            files.watch(status, own_state, self.clock(), reload, threads),
-        );
     }
 
     fn start_peers(
@@ -650,7 +489,8 @@ impl Startup {
         bound: ListenAddresses,
         starting_point: StartingPoint,
     ) -> Result<Metadata, StartError> {
-        let (node, listeners) = (&self.config.node, &self.config.listeners);
+        let node = &self.config.node;
+        let listeners = &self.config.listeners;
         let client = listeners.advertise_client.clone();
         let peer = listeners.advertise_peer.clone();
         let config = metadata::Config {
