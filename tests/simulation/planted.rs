@@ -30,7 +30,7 @@ pub(crate) struct Planted {
     pub(crate) wrong: &'static str,
 }
 
-const FLUSH: &str = "broker/src/replication/io_scheduler/mod.rs";
+const FLUSH: &str = "broker/src/replication/io_scheduler/writes.rs";
 const JOURNAL: &str = "storage/src/journal/mod.rs";
 const READY: &str = "broker/src/replication/shard/ready.rs";
 const RECEIVE: &str = "broker/src/replication/shard/receive.rs";
@@ -91,8 +91,7 @@ const CORE: &[Planted] = &[
     },
     // Term and vote are not written to the state log.
     Planted {
-        name: "vote-not-durable",
-        file: FLUSH,
+        name: "vote-not-durable", file: "broker/src/replication/io_scheduler/mod.rs",
         right: "if let Some(hard) = job.hard {",
         wrong: "if let Some(hard) = job.hard.filter(|_| !PLANTED) {",
     },

@@ -8,32 +8,11 @@
 //! | writes, flushes, trims and the close of a log; the journal | `Flush` | one step at a time for each group |
 //! | checkpoints, commit hints | `Background` | in the order of the calls |
 //! | reads of entries | `Read` | none |
-//!
-//! # The queue of a group
-//!
-//! Each Raft group has one queue, so jobs that arrive during a flush are written together (group
-//! commit). `running` means that the queue has an owner: a thread in `work`, or the journal
-//! (`shared_flush.rs`), which flushes small writes of several groups at once. `wake` sets the flag,
-//! and only the owner clears it, under the lock under which it finds no more work. So no job is
-//! left behind, and the writes of a group complete in order.
-//!
-//! `full` is independent of that: the last attempt of the first write found no space. A full disk
-//! is not an error, because the engine cannot retract a write that it has requested. The job stays
-//! at the front, the owner gives up the queue, and `retry` starts it again.
-//!
-//! # What is durable when
-//!
-//! `Persisted` is reported when the term and vote of a job are flushed to the state log, and then
-//! its entries to the log or the journal. With `Durability::Interval` the entries are only written,
-//! and a timer flushes them. Any error of a write but a lack of space or an invalid entry *poisons*
-//! the volume: no further step begins, and the broker exits.
-//!
-//! # Locks
-//!
-//! A group's `writer` is held for a whole step, with its I/O, and is taken before its `queue`. The
-//! shard's task never takes `writer`, and `queue` is never held during I/O.
 
+mod checkpoints;
+mod reads;
 mod shared_flush;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -45,9 +24,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex, ReplicaId};
-use quorate_storage::{
-    DiskLoad, HardState, IoPool, Journal, LogWriter, ReadError, Storage, WriteError,
-};
+use quorate_storage::{DiskLoad, HardState, IoPool, Journal, Storage, WriteError};
 use tokio::sync::{oneshot, watch};
 
 use self::shared_flush::JournalQueue;
@@ -55,35 +32,20 @@ use crate::metrics::Metrics;
 use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::final_state::FinalState;
 use crate::replication::flush_timer::FlushTimer;
-use crate::replication::group_files::{
-    GroupFiles, IoFailure, IoStep, WriteQueue, checkpoint_of, flush,
-};
+use crate::replication::group_files::GroupFiles;
 use crate::replication::hard_states::HardStateLog;
 use crate::replication::inbox::Inbox;
 use crate::replication::journal_policy::JournalPolicy;
 use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
-use crate::replication::shard::action::{CheckpointJob, FetchJob, SMALL_WRITE_MAX, WriteJob};
-use crate::replication::shard::halt::Halt;
+use crate::replication::shard::action::{FetchJob, WriteJob};
 use crate::replication::shard::input::{Completion, Input};
 use crate::replication::shard_files::ShardFiles;
-use crate::replication::unreadable::{is_temporary, report_read_error};
 
 /// How long a log has no writes before its durable mark is brought up to date. After a crash,
 /// opening such a log flushes nothing.
 const IDLE: Duration = Duration::from_secs(10);
-
-/// How often a log with spare files checks whether they have expired.
-const SPARE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The largest write that goes through the journal while the disk is limited by its bandwidth. A
-/// flush of its own costs up to three more pages.
-const LIMITED_JOURNAL_WRITE_MAX: usize = 16 << 10;
-
-/// The largest write that goes through the journal while small writes add up to a high rate. Above
-/// it, a flush of its own costs less than writing the bytes twice.
-const BUSY_JOURNAL_WRITE_MAX: usize = 32 << 10;
 
 /// Waits of this length on a disk that has bandwidth left mean that its flushes are slow. A busy
 /// journal then takes all small writes. Shorter waits also occur while the processors are busy.
@@ -421,372 +383,8 @@ impl<M: StateMachine> IoScheduler<M> {
         }
     }
 
-    /// Starts draining a group's queue, unless a thread does so already.
-    fn wake(self: &Arc<Self>, files: &Arc<GroupFiles>) {
-        {
-            let mut queue = files.queue.lock();
-            if queue.running {
-                return;
-            }
-            queue.running = true;
-        }
-        self.dispatch(files);
-    }
-
-    /// Gives a running group to the thread that does its next step, or ends its run.
-    fn dispatch(self: &Arc<Self>, files: &Arc<GroupFiles>) {
-        {
-            let mut queue = files.queue.lock();
-            self.check_owned(&queue);
-            if queue.is_empty() {
-                queue.running = false;
-                return;
-            }
-        }
-        if self.can_share_flush(files) {
-            self.share_flush(files)
-        } else {
-            self.work_alone(files)
-        }
-    }
-
-    /// Asserts that a queue has an owner, which is the caller. `give_up` may take it away.
-    fn check_owned(&self, queue: &WriteQueue) {
-        assert!(
-            queue.running || self.is_poisoned(),
-            "a queue is `running` for as long as a thread works on it"
-        );
-    }
-
-    /// Whether the next step of a group is a write that belongs in the journal.
-    fn can_share_flush(&self, files: &GroupFiles) -> bool {
-        let bytes_max = self.journal_write_max(self.is_journal_busy());
-        files.durability == Durability::Flush
-            && self.journal_policy.lock().accepts()
-            && files.queue.lock().has_only_appends_within(bytes_max)
-            && !self.is_poisoned()
-    }
-
-    fn is_journal_busy(&self) -> bool {
-        self.journal_policy.lock().is_busy()
-    }
-
-    /// The largest write that is worth a copy in the journal.
-    pub(super) fn journal_write_max(&self, is_busy: bool) -> usize {
-        if self.is_bandwidth_limited.load(Ordering::Relaxed) {
-            LIMITED_JOURNAL_WRITE_MAX
-        } else if is_busy && !self.has_slow_flushes.load(Ordering::Relaxed) {
-            BUSY_JOURNAL_WRITE_MAX
-        } else {
-            SMALL_WRITE_MAX
-        }
-    }
-
-    /// Drains the queue of a running group on a thread of its own.
-    fn work_alone(self: &Arc<Self>, files: &Arc<GroupFiles>) {
-        let storage = Arc::clone(files.reader.storage());
-        let io = Arc::clone(self);
-        let files = Arc::clone(files);
-        let work = move || {
-            if catch_unwind(AssertUnwindSafe(|| io.work(&files))).is_err() {
-                let error = "a write to the log panicked; see standard error".to_owned();
-                let path = files.dir.clone();
-                io.give_up(&files, Poison { path, error });
-            }
-        };
-        storage.submit(IoPool::Flush, Box::new(work));
-    }
-
-    /// Works until the queue is empty, the disk is full, the volume has failed, the next write
-    /// belongs in the journal, or it is the turn of other groups.
-    fn work(self: &Arc<Self>, files: &Arc<GroupFiles>) {
-        loop {
-            // Held until a failure is reported, so that no rotation takes a log that failed to
-            // close for flushed.
-            let mut writer = files.writer.lock();
-            let Some(step) = self.next_step(files) else {
-                return;
-            };
-            // Dropped after a failure is reported, so that the caller who waits for the close sees
-            // it.
-            let _closed;
-            let done = match step {
-                IoStep::Trim(point) => self.trim_now(files, writer.as_mut(), point),
-                IoStep::ExpireSpares => self.expire_spares(files, writer.as_mut(), SPARE_INTERVAL),
-                IoStep::Write(job) => {
-                    // Zeros would double the bytes that have just avoided the journal.
-                    if let Some(writer) = writer.as_mut().filter(|_| self.is_journal_busy()) {
-                        writer.postpone_zeros();
-                    }
-                    self.write_now(files, writer.as_mut(), job)
-                }
-                IoStep::Flush => flush(writer.as_mut()),
-                IoStep::Close(closed) => {
-                    _closed = closed;
-                    let state = files.queue.lock().final_state.take();
-                    let state = state.filter(|_| self.writes_summaries.load(Ordering::Relaxed));
-                    files.close(writer.take(), state)
-                }
-            };
-            match done {
-                Ok(()) => {}
-                Err(IoFailure::Full) => {
-                    // The group may be dropped now without being closed. A rotation would then
-                    // remove the journal's copies of its entries without flushing its log.
-                    let in_journal = files.in_journal.load(Ordering::Relaxed);
-                    if in_journal && let Err(IoFailure::Fatal(poison)) = flush(writer.as_mut()) {
-                        self.give_up(files, poison);
-                    }
-                    return;
-                }
-                Err(IoFailure::Fatal(poison)) => return self.give_up(files, poison),
-            }
-            drop(writer);
-            if self.takes_turns.load(Ordering::Relaxed) {
-                return self.dispatch(files);
-            }
-            if self.can_share_flush(files) {
-                return self.share_flush(files);
-            }
-        }
-    }
-
-    /// Reports a failure of the volume and releases a caller that waits for the group to close.
-    fn give_up(&self, files: &GroupFiles, poison: Poison) {
-        self.fail(poison);
-        let mut queue = files.queue.lock();
-        queue.running = false;
-        queue.close = None;
-    }
-
-    /// Takes the next piece of work. `None` ends the ownership of the queue.
-    fn next_step(&self, files: &GroupFiles) -> Option<IoStep> {
-        let mut queue = files.queue.lock();
-        self.check_owned(&queue);
-        // Steps that free space come before writes, which may be waiting for it. Closing comes
-        // last.
-        let step = if self.is_poisoned() {
-            queue.close = None;
-            None
-        } else if let Some(point) = queue.trim.take() {
-            Some(IoStep::Trim(point))
-        } else if std::mem::take(&mut queue.expire_spares) {
-            Some(IoStep::ExpireSpares)
-        } else if let Some(job) = queue.next_write(self.batch_bytes_max) {
-            Some(IoStep::Write(job))
-        } else if std::mem::take(&mut queue.flush) {
-            Some(IoStep::Flush)
-        } else {
-            queue.close.take().map(IoStep::Close)
-        };
-        queue.running = step.is_some();
-        step
-    }
-
-    fn trim_now(
-        &self,
-        files: &GroupFiles,
-        mut writer: Option<&mut LogWriter>,
-        point: LogIndex,
-    ) -> Result<(), IoFailure> {
-        let before = files.reader.bytes().get();
-        let done = files.trim(writer.as_deref_mut(), point);
-        let removed = before.saturating_sub(files.reader.bytes().get());
-        self.metrics.retention_deleted_bytes.add(removed);
-        done.and_then(|()| self.expire_spares(files, writer, Duration::ZERO))
-    }
-
-    /// Frees the spare files that have expired, and sets the timer for the others.
-    fn expire_spares(
-        &self,
-        files: &GroupFiles,
-        writer: Option<&mut LogWriter>,
-        elapsed: Duration,
-    ) -> Result<(), IoFailure> {
-        let Some(writer) = writer else { return Ok(()) };
-        let low = files.durability != Durability::Memory && self.disk_low.load(Ordering::Relaxed);
-        let kept = writer.expire_spares(elapsed, low);
-        if kept.map_err(|error| IoFailure::Fatal(Poison::of_write(&error)))? {
-            self.spare_timer.note(files.group, SPARE_INTERVAL);
-            // The task ticks only while something waits.
-            self.inbox.wake();
-        }
-        Ok(())
-    }
-
-    fn write_now(
-        &self,
-        files: &GroupFiles,
-        writer: Option<&mut LogWriter>,
-        job: WriteJob,
-    ) -> Result<(), IoFailure> {
-        let Some(writer) = writer else { return Ok(()) };
-        let group = job.group;
-        let epoch = job.epoch;
-        let number = job.number;
-        // The term and the vote are durable before the entries that depend on them.
-        let saved = job.hard.map_or(Ok(()), |_| self.states.flush(job.replica));
-        let written = saved.and_then(|()| {
-            if job.entries.is_empty() {
-                Ok(())
-            } else {
-                files.mark_unflushed()?;
-                let sync = files.durability == Durability::Flush;
-                writer.write(&job.entries, sync)
-            }
-        });
-        match written {
-            Ok(()) => {
-                if !job.entries.is_empty() {
-                    self.metrics.group_commit_records.observe(job.records());
-                    self.mark_timer.postpone(group, mark_wait(group));
-                }
-                files.queue.lock().full = false;
-                if let Durability::Interval(interval) = files.durability
-                    && !job.entries.is_empty()
-                {
-                    self.flush_timer.note(group, interval);
-                }
-                self.complete(Completion::Persisted {
-                    group,
-                    epoch,
-                    number,
-                });
-                // A follower's readers are rare, so the page cache is left to the partitions that
-                // this broker leads.
-                if !job.leads {
-                    writer.release_cache();
-                }
-                Ok(())
-            }
-            Err(WriteError::Temporary { path, source }) => {
-                let mut queue = files.queue.lock();
-                queue.writes.push_front(job);
-                queue.running = false;
-                queue.full = true;
-                // A group closes without waiting for space: the writes that are lost were never
-                // acknowledged.
-                queue.close = None;
-                drop(queue);
-                tracing::warn!(path = %path.display(), error = %source, "writes wait for space or open files");
-                // Before the completion, which wakes the task: it ticks only while something waits.
-                self.waits_for_space.store(true, Ordering::Relaxed);
-                self.complete(Completion::DiskFull { group, epoch });
-                Err(IoFailure::Full)
-            }
-            // The volume is intact, but the log does not match the state of its replica.
-            Err(error @ WriteError::Invalid { .. }) => {
-                let halt = Halt::Broken(error.to_string());
-                self.complete(Completion::Broken { group, halt });
-                Ok(())
-            }
-            Err(error) => Err(IoFailure::Fatal(Poison::of_write(&error))),
-        }
-    }
-
     fn complete(&self, completion: Completion) {
         self.inbox.put(Input::Completion(completion));
-    }
-
-    pub(super) fn fetch(self: &Arc<Self>, job: FetchJob) {
-        let FetchJob {
-            group,
-            epoch,
-            from,
-            until,
-            bytes_max,
-        } = job;
-        let Some(files) = self.files(group) else {
-            return;
-        };
-        let io = Arc::clone(self);
-        let storage = Arc::clone(files.reader.storage());
-        let read = move || {
-            let entries = match files.read(from, until, bytes_max) {
-                // Read once more: the error may be over, and the halt has only its text, which
-                // does not tell a lack of memory from damage.
-                Err(halt @ Halt::ReadFailed(_)) => {
-                    match files.reader.entries(from, until, bytes_max) {
-                        Ok(entries) => Ok(entries),
-                        Err(ReadError::NoEntry { .. }) => Ok(Vec::new()),
-                        Err(ReadError::Io { source, .. }) if is_temporary(&source) => {
-                            return io.postpone(job, &source);
-                        }
-                        Err(error) if report_read_error(&*io.storage, &error) => {
-                            Err(Halt::Broken(error.to_string()))
-                        }
-                        Err(_) => Err(halt),
-                    }
-                }
-                read => read,
-            };
-            io.complete(Completion::Fetched {
-                group,
-                epoch,
-                from,
-                entries,
-            });
-        };
-        storage.submit(IoPool::Read, Box::new(read));
-    }
-
-    /// Repeats a read with the work that waits for space. The replica is intact, and stays open.
-    fn postpone(&self, job: FetchJob, error: &std::io::Error) {
-        tracing::warn!(group = %job.group, %error, "could not read entries of a log; will retry");
-        self.postponed_fetches.lock().push(job);
-        self.waits_for_space.store(true, Ordering::Relaxed);
-        self.inbox.wake();
-    }
-
-    pub(super) fn checkpoint(self: &Arc<Self>, job: CheckpointJob) {
-        let Some(files) = self.files(job.group) else {
-            return;
-        };
-        let io = Arc::clone(self);
-        let storage = Arc::clone(files.reader.storage());
-        self.in_background(&*storage, move || io.checkpoint_now(&files, job));
-    }
-
-    fn postpone_checkpoint(&self, files: &GroupFiles, job: CheckpointJob) {
-        files.queue.lock().checkpoints.push(job);
-        self.waits_for_space.store(true, Ordering::Relaxed);
-        self.inbox.wake();
-    }
-
-    fn checkpoint_now(&self, files: &GroupFiles, job: CheckpointJob) {
-        if self.is_poisoned() {
-            return;
-        }
-        let segments = files.reader.segments();
-        // If the new segment was undone meanwhile, none ends at the checkpoint, which is useless
-        // then.
-        let Some(end) = segments
-            .iter()
-            .find(|segment| segment.last_index == job.index)
-        else {
-            return;
-        };
-        let group = job.group;
-        let epoch = job.epoch;
-        let index = job.index;
-        match files.checkpoints.write(&checkpoint_of(&job, end.chain)) {
-            Ok(()) => self.complete(Completion::Checkpointed {
-                group,
-                epoch,
-                index,
-            }),
-            Err(WriteError::Temporary { .. }) => self.postpone_checkpoint(files, job),
-            // The next attempt writes a new file. But the log depends on flushes of the directory.
-            Err(WriteError::Fatal { path, source }) if path != files.dir => {
-                tracing::warn!(path = %path.display(), error = %source, "could not write a checkpoint; will retry");
-                self.postpone_checkpoint(files, job);
-            }
-            // The volume is intact, and the log has everything that the checkpoint would have.
-            Err(error @ WriteError::Invalid { .. }) => {
-                tracing::error!(%group, %error, "could not write a checkpoint; old segments are kept");
-            }
-            Err(error) => self.fail(Poison::of_write(&error)),
-        }
     }
 }
 

@@ -31,11 +31,12 @@ use std::time::Duration;
 use quorate_storage::{IoPool, Journal, JournalWrite, WriteError};
 
 use super::{IoScheduler, mark_wait};
+use crate::replication::config::Durability;
 use crate::replication::group_files::GroupFiles;
 use crate::replication::journal_policy::Rotation;
 use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
-use crate::replication::shard::action::WriteJob;
+use crate::replication::shard::action::{SMALL_WRITE_MAX, WriteJob};
 use crate::replication::shard::input::{Completion, Input};
 
 /// A flush of the journal takes no further write once it has these bytes, because every group in it
@@ -47,6 +48,14 @@ const _: () = assert!(
     2 * Journal::GENERATION_BYTES_MAX <= FREE_BYTES_MIN,
     "the two generations of a rotation fit into the free space"
 );
+
+/// The largest write that goes through the journal while the disk is limited by its bandwidth. A
+/// flush of its own costs up to three more pages.
+const LIMITED_JOURNAL_WRITE_MAX: usize = 16 << 10;
+
+/// The largest write that goes through the journal while small writes add up to a high rate. Above
+/// it, a flush of its own costs less than writing the bytes twice.
+const BUSY_JOURNAL_WRITE_MAX: usize = 32 << 10;
 
 /// The groups that use the journal.
 #[derive(Debug, Default)]
@@ -60,6 +69,30 @@ pub(super) struct JournalQueue {
 }
 
 impl<M: StateMachine> IoScheduler<M> {
+    /// Whether the next step of a group is a write that belongs in the journal.
+    pub(super) fn can_share_flush(&self, files: &GroupFiles) -> bool {
+        let bytes_max = self.journal_write_max(self.is_journal_busy());
+        files.durability == Durability::Flush
+            && self.journal_policy.lock().accepts()
+            && files.queue.lock().has_only_appends_within(bytes_max)
+            && !self.is_poisoned()
+    }
+
+    pub(super) fn is_journal_busy(&self) -> bool {
+        self.journal_policy.lock().is_busy()
+    }
+
+    /// The largest write that is worth a copy in the journal.
+    pub(in crate::replication) fn journal_write_max(&self, is_busy: bool) -> usize {
+        if self.is_bandwidth_limited.load(Ordering::Relaxed) {
+            LIMITED_JOURNAL_WRITE_MAX
+        } else if is_busy && !self.has_slow_flushes.load(Ordering::Relaxed) {
+            BUSY_JOURNAL_WRITE_MAX
+        } else {
+            SMALL_WRITE_MAX
+        }
+    }
+
     /// Lets the next write of a group wait for the journal's thread.
     pub(super) fn share_flush(self: &Arc<Self>, files: &Arc<GroupFiles>) {
         {
