@@ -63,7 +63,7 @@ pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "clients",
-        about: "the tables in docs/reference/clients.md",
+        about: "the tables in tests/conformance/coverage.md",
         action: || {
             let runner = task::root().join("tests/conformance/run");
             task::run(task::command(runner, "--check").env(VARIABLE, "1"))

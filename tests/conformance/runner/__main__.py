@@ -232,7 +232,7 @@ def main() -> int:
     arguments = parse_arguments(clients)
     problems = list(gaps(scenarios, clients))
     if not page.is_fresh(scenarios, clients):
-        problems += ["docs/reference/clients.md is stale: run cargo xtask generate clients"]
+        problems += ["tests/conformance/coverage.md is stale: run cargo xtask generate clients"]
     for problem in problems:
         print(problem)
     if arguments.check:
@@ -271,7 +271,7 @@ def main() -> int:
         if client in (arguments.client or LIBRARIES)
     ]
     if not plays:
-        sys.exit("these clients can play no scenario of this name; see docs/reference/clients.md")
+        sys.exit("these clients can play no such scenario; see tests/conformance/coverage.md")
     failed = play_all(plays * arguments.repeat, arguments)
     print(
         f"conformance: {len(plays) * arguments.repeat - failed} passed, {failed} failed,"

@@ -1,4 +1,4 @@
-"""The tables of docs/reference/clients.md: which client plays which scenario, and why not."""
+"""The tables of tests/conformance/coverage.md: which client plays which scenario, and why not."""
 
 import os
 from itertools import groupby
@@ -8,7 +8,7 @@ from runner.program_play import LANGUAGES, load_program_scenarios
 from runner.scenario import ROOT, Client, Scenario
 from runner.spool_play import CLIENTS, load_spool_scenarios
 
-PAGE = ROOT / "docs/reference/clients.md"
+PAGE = ROOT / "tests/conformance/coverage.md"
 MARKER = "<!-- The rest is generated: cargo xtask generate clients -->\n"
 OUTAGES = (
     "In each library, a client has a table, a requester, a subscription, a group, a producer and a"
@@ -67,7 +67,7 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
         listed = ", ".join(what if " " in what else f"`{what}`" for what in sorted(lacks))
         lines += [f"| {number} | {titles} | {reason} | {listed} |"]
     lines += _programs()
-    lines += ["", "## Spools", "", "The HTTP gateway has no [spool](../guides/spool.md)."]
+    lines += ["", "## Spools", "", "The HTTP gateway has no spool."]
     lines += [f"These scenarios are played through {', '.join(CLIENTS.values())}:", ""]
     lines += [f"* {each.says}." for each in load_spool_scenarios()]
     lines += ["", "## Outages", "", OUTAGES, ""]
