@@ -40,6 +40,26 @@ fn every_promise_has_tests() {
 }
 
 #[test]
+fn every_promise_names_the_clients_of_its_tests() {
+    let known = [
+        "all", "broker", "Rust", "C", "Python", "Node", "command", "HTTP",
+    ];
+
+    for (number, row) in rows(&page(PROMISES)) {
+        let cell = row.rsplit('|').nth(1).expect("a last cell").trim();
+        if UNTESTED.contains(&number) {
+            assert_eq!(cell, "no test", "{number}");
+        } else {
+            let is_known = cell.split(", ").all(|client| known.contains(&client));
+            assert!(
+                is_known,
+                "the last cell of {number} must list some of {known:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn every_test_that_a_promise_names_exists() {
     let mut tests = BTreeSet::new();
     for directory in TESTED {
