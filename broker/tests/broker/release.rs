@@ -70,7 +70,7 @@ async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
     publish(&client, JOBS, &Message::new("job")).await;
     work(join(&client, "workers", true).await, JOBS + 4).await;
     let text = eventually("an alarm", async || blockage(&client).await).await;
-    assert!(text.contains("group drop workers jobs/0@3"), "{text}");
+    assert!(text.contains("group done workers jobs/0@3"), "{text}");
     assert!(text.contains("group redrive workers"), "{text}");
     assert_eq!(stored(&client, 0).await, JOBS + 1);
     // A parked record that is no longer stored blocks nothing.

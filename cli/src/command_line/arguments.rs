@@ -59,9 +59,90 @@ pub(crate) struct Common {
     pub(crate) set: Vec<(String, String)>,
 }
 
-/// The commands.
+/// The commands, in the order of the headings in `overview`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Start a development cluster on this machine, with certificates and a context
+    Dev(dev::Arguments),
+    /// Publish messages
+    Pub(publish::Arguments),
+    /// Print new or stored messages of topics
+    Sub(sub::Arguments),
+    /// Run a command for each message of a work queue
+    Work(work::Arguments),
+    /// Kill the child commands of `work` when it exits
+    #[command(hide = true)]
+    WorkWatchdog,
+    /// Create, list, describe and delete topics
+    #[command(subcommand)]
+    Topic(topic::Command),
+    /// Show and change consumer groups, work queues and their jobs
+    #[command(subcommand)]
+    Group(group::Command),
+    /// Create and change the topics, groups, quotas and access rules that a file describes
+    Apply(apply::Arguments),
+    /// Print one page of a partition's stored messages
+    Read(read::Arguments),
+    /// Print the newest message of a key in a compacted topic, or exit with status 1
+    Get(get::Arguments),
+    /// Show and forward the messages that wait in a spool
+    #[command(subcommand)]
+    Spool(spool::Command),
+    /// List and delete the names of producers
+    #[command(subcommand)]
+    Producer(producer::Command),
+    /// Redeem a join token for a certificate and a context
+    Join(join::Arguments),
+    /// Select the cluster that commands use
+    #[command(subcommand)]
+    Ctx(ctx::Command),
+    /// Print a completion script for a shell
+    Completions(completions::Arguments),
+    /// Print the command reference, or write the man pages
+    #[command(hide = true)]
+    Manual(manual::Arguments),
+    /// Run a broker
+    #[command(alias = "server")]
+    Serve(serve::Arguments),
+    /// Initialize, show and change a cluster
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Print Kubernetes manifests for a cluster
+    #[command(subcommand)]
+    Manifests(manifests::Command),
+    /// Back up a cluster to a directory or to S3, and restore it
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Copy topics and the positions of groups into a standby cluster, continuously
+    Mirror(mirror::Arguments),
+    /// Issue, renew, revoke and show certificates
+    #[command(subcommand)]
+    Cert(cert::Command),
+    /// Manage the access rules for topics and consumer groups
+    #[command(subcommand)]
+    Acl(acl::Command),
+    /// Limit the rates and connections of clients, and what topics store
+    #[command(subcommand)]
+    Quota(quota::Command),
+    /// Create credentials for the HTTP gateway and the dashboard
+    #[command(subcommand)]
+    Gateway(gateway::Command),
+    /// Verify that no line of an audit log is missing or was modified
+    Audit(audit::Arguments),
+    /// Check settings, certificates and connections, and suggest fixes
+    Doctor(doctor::Arguments),
+    /// Explain an error code
+    Explain(explain::Arguments),
+    /// Collect diagnostics from a cluster
+    #[command(subcommand)]
+    Debug(debug::Command),
+    /// Show a failover: kill the leader of three brokers under load, and count lost messages
+    #[cfg(feature = "tools")]
+    Demo(demo::Arguments),
+    /// Run the processing step of `demo --work`
+    #[command(hide = true)]
+    #[cfg(feature = "tools")]
+    DemoStep(demo::processing_step::Arguments),
     /// Measure throughput and latency of a cluster
     #[cfg(feature = "tools")]
     Bench(bench::Arguments),
@@ -73,92 +154,11 @@ pub(crate) enum Command {
     #[command(hide = true)]
     #[cfg(feature = "tools")]
     BenchSkeleton,
-    /// Show a failover: kill the leader of three brokers under load, and count lost messages
-    #[cfg(feature = "tools")]
-    Demo(demo::Arguments),
-    /// Run the processing step of `demo --work`
-    #[command(hide = true)]
-    #[cfg(feature = "tools")]
-    DemoStep(demo::processing_step::Arguments),
-    /// Test the guarantees: kill, pause, isolate and slow brokers under load; check each message
+    /// Test the guarantees: kill, pause, isolate and slow brokers under load
     #[cfg(feature = "tools")]
     Torture(torture::Arguments),
     /// Run a member of the consumer group of `torture`
     #[command(hide = true)]
     #[cfg(feature = "tools")]
     TortureMember(torture::member_process::Arguments),
-    /// Start a development cluster on this machine, with certificates and a context
-    Dev(dev::Arguments),
-    /// Run a broker
-    #[command(visible_alias = "server")]
-    Serve(serve::Arguments),
-    /// Publish messages
-    Pub(publish::Arguments),
-    /// Show and forward the messages that wait in a spool
-    #[command(subcommand)]
-    Spool(spool::Command),
-    /// Print new or stored messages of topics
-    Sub(sub::Arguments),
-    /// Run a command for each message of a work queue
-    Work(work::Arguments),
-    /// Kill the child commands of `work` when it exits
-    #[command(hide = true)]
-    WorkWatchdog,
-    /// Print one page of a partition's stored messages
-    Read(read::Arguments),
-    /// Print the newest message of a key in a compacted topic; exit status 1 if there is none
-    Get(get::Arguments),
-    /// Create, list, describe and delete topics
-    #[command(subcommand)]
-    Topic(topic::Command),
-    /// List, describe, reset and delete consumer groups
-    #[command(subcommand)]
-    Group(group::Command),
-    /// List and delete the names of producers
-    #[command(subcommand)]
-    Producer(producer::Command),
-    /// Manage the access rules for topics and consumer groups
-    #[command(subcommand)]
-    Acl(acl::Command),
-    /// Limit the rates and connections of clients, and what topics store
-    #[command(subcommand)]
-    Quota(quota::Command),
-    /// Create and change the topics, groups, quotas and access rules that a file describes
-    Apply(apply::Arguments),
-    /// Redeem a join token for a certificate and a context
-    Join(join::Arguments),
-    /// Issue, renew, revoke and show certificates
-    #[command(subcommand)]
-    Cert(cert::Command),
-    /// Initialize, show and change a cluster
-    #[command(subcommand)]
-    Cluster(cluster::Command),
-    /// Back up a cluster to a directory or to S3, and restore it
-    #[command(subcommand)]
-    Backup(backup::Command),
-    /// Copy topics and the positions of groups into a standby cluster, continuously
-    Mirror(mirror::Arguments),
-    /// Print Kubernetes manifests for a cluster
-    #[command(subcommand)]
-    Manifests(manifests::Command),
-    /// Verify that no line of an audit log is missing or was modified
-    Audit(audit::Arguments),
-    /// Check settings, certificates and connections, and suggest fixes
-    Doctor(doctor::Arguments),
-    /// Collect diagnostics from a cluster
-    #[command(subcommand)]
-    Debug(debug::Command),
-    /// Create credentials for the HTTP gateway and the dashboard
-    #[command(subcommand)]
-    Gateway(gateway::Command),
-    /// Explain an error code
-    Explain(explain::Arguments),
-    /// Select the cluster that commands use
-    #[command(subcommand)]
-    Ctx(ctx::Command),
-    /// Print a completion script for a shell
-    Completions(completions::Arguments),
-    /// Print the command reference, or write the man pages
-    #[command(hide = true)]
-    Manual(manual::Arguments),
 }

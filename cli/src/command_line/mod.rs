@@ -2,6 +2,7 @@
 //! for a global option clap would keep only the occurrences after it.
 
 pub(crate) mod arguments;
+mod overview;
 
 use std::ffi::OsString;
 
@@ -22,7 +23,7 @@ pub(crate) fn parse() -> Result<CommandLine, clap::Error> {
 
 /// The whole command, with all options that each subcommand accepts.
 pub(crate) fn command() -> Command {
-    let command = CommandLine::command();
+    let command = overview::group_by_task(CommandLine::command());
     let repeated: Vec<_> = command
         .get_arguments()
         .filter(|arg| [SET, VERBOSE].contains(&arg.get_id().as_str()))
@@ -130,6 +131,17 @@ mod tests {
             let parsed = parse_from(format!("quorate {line}").split(' ')).unwrap();
             let messages = parsed.warnings.into_iter().map(|(message, _)| message);
             assert_eq!(messages.collect::<String>(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn names_that_the_help_leaves_out_keep_working() {
+        for line in [
+            "quorate server",
+            "quorate group aside billing",
+            "quorate group drop billing jobs/0@1 jobs/0@2",
+        ] {
+            parse_from(line.split(' ')).expect(line);
         }
     }
 

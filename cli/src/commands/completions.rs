@@ -43,7 +43,7 @@ pub(crate) fn run(
 /// The command without its hidden subcommands and options, which only this program uses.
 pub(super) fn visible(command: &Command) -> Command {
     // clap needs `'static` names. Leaking is harmless: the process exits after this command.
-    let leaked = |name: &str| -> &'static str { name.to_owned().leak() };
+    let name: &'static str = command.get_name().to_owned().leak();
     let hidden: Vec<_> = command
         .get_arguments()
         .filter(|arg| arg.is_hide_set())
@@ -57,8 +57,7 @@ pub(super) fn visible(command: &Command) -> Command {
     let subcommands = command
         .get_subcommands()
         .filter(|inner| !inner.is_hide_set());
-    let shown = Command::new(leaked(command.get_name()))
-        .visible_aliases(command.get_visible_aliases().map(leaked))
+    let shown = Command::new(name)
         .args(arguments.cloned())
         .groups(groups)
         .subcommands(subcommands.map(visible));
@@ -80,7 +79,7 @@ mod tests {
         clap_complete::generate(Shell::Bash, &mut command, NAME, &mut script);
         let script = String::from_utf8(script).unwrap();
         assert_eq!(script.contains("bench"), cfg!(feature = "tools"));
-        for shown in ["server", "--key-file", "--set"] {
+        for shown in ["doctor", "--key-file", "--set"] {
             assert!(script.contains(shown), "no {shown}");
         }
         for hidden in ["bench-load", "bench-skeleton", "demo-step", "--parent"] {

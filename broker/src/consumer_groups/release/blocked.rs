@@ -99,7 +99,7 @@ impl Blockage {
         } = self;
         let why = match self.cause {
             BlockageCause::Parked => format!(
-                "an earlier one is parked: give it up with `quorate group drop {group} {partition}@{offset}`, or deliver it again \
+                "an earlier one is parked: give it up with `quorate group done {group} {partition}@{offset}`, or deliver it again \
                  with `quorate group redrive {group}`"
             ),
             BlockageCause::Delayed => format!(

@@ -49,6 +49,7 @@ pub(crate) enum Command {
     /// Redeliver a group's parked messages or its dead letters
     Redrive(redrive::Arguments),
     /// Mark parked messages as done
+    #[command(hide = true)]
     Drop(drop::Arguments),
     /// Delete a group and its positions, or all unused groups that match a pattern
     Delete(delete::Arguments),
