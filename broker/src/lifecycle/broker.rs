@@ -230,6 +230,7 @@ impl Broker {
             self.metadata.transfer_leaderships(deadline / 2),
             tokio::time::timeout(deadline / 2, running.remove()),
         );
+
         let clock = &self.environment.clock;
         let left = || deadline.saturating_sub(clock.monotonic().saturating_sub(began));
         let deadline = left();
@@ -239,6 +240,7 @@ impl Broker {
             ?deadline,
             "shutting down: asking clients to disconnect"
         );
+        self.listener.drain();
         self.service.drain(deadline);
         self.sessions.close();
         if !ends_within(&self.sessions, deadline).await {
@@ -253,12 +255,14 @@ impl Broker {
         if !ends_within(&self.sessions, TASK_END_TIME_MAX).await {
             tracing::warn!("sessions still running after the shutdown deadline");
         }
+
         let unrestored = self.deleted_files.restore_all().await;
         // The other half is for closing the logs that get no summary.
         let partitions = &self.groups.partitions;
         partitions.shutdown_with_summaries(left() / 2).await;
         self.groups.metadata.shutdown().await;
         let poison = self.groups.poison().or(unrestored);
+
         // The monitor holds components that must be dropped now.
         self.monitor.close();
         let Self {

@@ -178,8 +178,10 @@ impl DiskFaults {
     /// A probe waits for the same threads as the broker's own work, so it notices if all are stuck.
     fn probe(&self, direction: Direction) -> Probe {
         let (sender, probe) = oneshot::channel();
-        let (device, health) = (Arc::clone(&self.device), Arc::clone(&self.health));
+        let device = Arc::clone(&self.device);
+        let health = Arc::clone(&self.health);
         let path = self.data_dir.join(PROBED_FILE);
+
         let queued = health.activity.lock().begin(direction, true);
         let began = health.clock.monotonic();
         let work = move || {

@@ -55,6 +55,7 @@ pub(crate) async fn watch_memory(service: Arc<Service>, own_state: Arc<OwnState>
                 lasting.push(purpose.name());
             }
         }
+
         let text = (!lasting.is_empty()).then(|| alarm_text(account, &lasting));
         if !lasting.is_empty() && !own_state.has_alarm(AlarmKind::MemoryFull) {
             tracing::warn!(pools = ?lasting, "clients wait or are refused for lack of memory");
