@@ -184,6 +184,13 @@ pub enum ReadError {
         /// What is wrong with it.
         why: &'static str,
     },
+    /// A record cannot be decoded although its checksum is valid, so no single file is damaged.
+    #[error("{} is damaged: a record cannot be decoded; restore the replica from its peers", dir.display())]
+    #[non_exhaustive]
+    Undecodable {
+        /// The directory of the log.
+        dir: PathBuf,
+    },
     /// The operating system reported an error.
     #[error("cannot read {}: {source}", path.display())]
     Io {

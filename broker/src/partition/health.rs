@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,7 +12,6 @@ use tokio::sync::watch;
 
 use crate::metrics::Counter;
 use crate::partition::progress::Progress;
-use crate::partition::spec::group_of_dir;
 use crate::replication::unreadable::report_read_error;
 
 /// How long a reader still waits on a stalled disk. It may need no part of the disk that hangs.
@@ -28,13 +27,15 @@ struct IntactProof {
 }
 
 impl IntactProof {
-    /// It holds for twice as long as it took, so that those of several new replicas overlap.
+    /// A proof holds for twice as long as its check took. A move that adds several replicas needs
+    /// the proofs of all at the same time, although their checks end at different times.
     fn new(term: Term, began: Duration, ended: Duration) -> Self {
         let until = ended + PROOF_TIME_MIN + 2 * ended.saturating_sub(began);
         Self { term, until }
     }
 
-    /// A new term ends it, so that the check of a learner does not count for it as a leader.
+    /// A new term ends a proof, so a replica that was checked as a learner is checked again as a
+    /// leader.
     fn holds(&self, term: Term, now: Duration) -> bool {
         self.term == term && now <= self.until
     }
@@ -60,6 +61,16 @@ struct CheckResults {
     evidence: DamageEvidence,
 }
 
+/// Whether another replica can take over from a leader that cannot read its log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Successor {
+    /// There is one, or none has been needed.
+    #[default]
+    Expected,
+    /// None was found in this term, so redirected readers would come back.
+    MissingIn(Term),
+}
+
 /// What a stalled disk does not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskStall {
@@ -79,8 +90,7 @@ pub(crate) struct ReplicaHealth {
     stall: watch::Receiver<Option<DiskStall>>,
     is_replicated: AtomicBool,
     checks: Mutex<CheckResults>,
-    /// The term in which no other replica could take over from this one; zero if there is none.
-    irreplaceable_in: AtomicU64,
+    successor: Mutex<Successor>,
     /// The name of the damaged file at which a reader has last stopped, and the term of that read.
     wanted_file: Mutex<Option<(String, Term)>>,
 }
@@ -101,7 +111,7 @@ impl ReplicaHealth {
             stall,
             is_replicated: AtomicBool::new(false),
             checks: Mutex::default(),
-            irreplaceable_in: AtomicU64::new(0),
+            successor: Mutex::default(),
             wanted_file: Mutex::default(),
         }
     }
@@ -121,17 +131,13 @@ impl ReplicaHealth {
         if is_damage {
             self.note_damage(error.to_string());
         }
-        if let ReadError::Damaged { path, .. } = error
-            && let Some(name) = path.file_name().and_then(|name| name.to_str())
-            && group_of_dir(name).is_some()
-        {
-            // The error names the directory, because no file is wrong.
+        if matches!(error, ReadError::Undecodable { .. }) {
             self.checks.lock().evidence = DamageEvidence::Undecodable;
         }
         is_damage
     }
 
-    /// The same for the error of a check, which confirms the damage.
+    /// Passes the error of the scrubber's check on to the repair. Such damage counts as confirmed.
     pub(super) fn note_failed_check(&self, error: &ReadError) {
         let is_damage = self.note_read_error(error);
         let mut checks = self.checks.lock();
@@ -146,9 +152,11 @@ impl ReplicaHealth {
     pub(super) fn note_stopped_reader(&self, error: &ReadError) {
         let path = match error {
             ReadError::Damaged { path, .. } => path,
+            ReadError::Undecodable { dir, .. } => dir,
             ReadError::Io { path, source } if source.kind() == io::ErrorKind::NotFound => path,
             _ => return,
         };
+
         let term = self.progress.current_leadership().term;
         let name = path.file_name().map(|name| name.to_string_lossy());
         *self.wanted_file.lock() = name.map(|name| (name.into_owned(), term));
@@ -177,11 +185,12 @@ impl ReplicaHealth {
         if !self.has_revocable_damage() {
             return;
         }
+
         self.checks.lock().evidence = DamageEvidence::Suspected;
-        self.irreplaceable_in.store(0, Ordering::Relaxed);
-        let (partition, was) = (&self.label, self.progress.withdraw_damage());
+        *self.successor.lock() = Successor::Expected;
+        let was = self.progress.withdraw_damage();
         tracing::info!(
-            partition,
+            partition = self.label,
             was,
             "a replica's stored records are intact again"
         );
@@ -206,7 +215,8 @@ impl ReplicaHealth {
         checks.proof.take_if(|proof| !proof.holds(term, now));
     }
 
-    /// A repeated check is no progress: its move waits for something else.
+    /// Only the first check of a replica counts as progress of its move. A check is repeated when
+    /// its proof has expired unused, and counting that would hide a move that is stuck.
     pub(super) fn note_check_progress(&self) {
         let mut checks = self.checks.lock();
         checks.has_advanced = !checks.was_proved;
@@ -248,18 +258,18 @@ impl ReplicaHealth {
 
     /// Records whether another replica can take over the leadership, which this one should give up.
     pub(crate) fn set_has_successor(&self, has_successor: bool) {
-        let term = if has_successor || self.is_good() {
-            0
+        let successor = if has_successor || self.is_good() {
+            Successor::Expected
         } else {
-            self.progress.current_leadership().term.get()
+            Successor::MissingIn(self.progress.current_leadership().term)
         };
-        self.irreplaceable_in.store(term, Ordering::Relaxed);
+        *self.successor.lock() = successor;
     }
 
     /// Whether a reader that this replica cannot serve will soon find one that can.
     pub(crate) fn can_redirect(&self) -> bool {
         let now = self.progress.current_leadership();
-        let stays = now.ready && now.term.get() == self.irreplaceable_in.load(Ordering::Relaxed);
+        let stays = now.ready && *self.successor.lock() == Successor::MissingIn(now.term);
         self.is_replicated.load(Ordering::Relaxed) && !stays
     }
 }

@@ -79,7 +79,13 @@ impl OpenError {
         let opening = source.downcast_ref::<quorate_storage::OpenError>();
         let reading = source.downcast_ref::<quorate_storage::ReadError>();
         matches!(opening, Some(quorate_storage::OpenError::Damaged { .. }))
-            || matches!(reading, Some(quorate_storage::ReadError::Damaged { .. }))
+            || matches!(
+                reading,
+                Some(
+                    quorate_storage::ReadError::Damaged { .. }
+                        | quorate_storage::ReadError::Undecodable { .. }
+                )
+            )
     }
 }
 

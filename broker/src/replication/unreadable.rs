@@ -44,6 +44,11 @@ pub(crate) fn report_read_error(storage: &dyn Storage, error: &ReadError) -> boo
             storage.report_unreadable(path, &io::Error::new(ErrorKind::InvalidData, *why));
             true
         }
+        ReadError::Undecodable { dir, .. } => {
+            let cause = io::Error::new(ErrorKind::InvalidData, "a record cannot be decoded");
+            storage.report_unreadable(dir, &cause);
+            true
+        }
         ReadError::Io { path, source } => storage.report_unreadable(path, source),
         _ => false,
     }

@@ -124,8 +124,7 @@ pub(crate) fn each_key(
     let all = records(&payload, batch.record_count(), batch.base_timestamp_us());
     let mut offset = batch.base_offset();
     for record in all {
-        let record =
-            record.map_err(|_| ReadError::damaged(dir, 0, "a record cannot be decoded"))?;
+        let record = record.map_err(|_| ReadError::Undecodable { dir: dir.into() })?;
         if offsets.contains(&offset)
             && let Some(key) = record.key
         {

@@ -347,7 +347,7 @@ fn record_that_cannot_be_decoded_stops_a_pass() {
     assert!(
         matches!(
             refused,
-            Err(PassError::Unreadable(ReadError::Damaged { .. }))
+            Err(PassError::Unreadable(ReadError::Undecodable { .. }))
         ),
         "{refused:?}"
     );
