@@ -112,10 +112,11 @@ impl<M: StateMachine> Group<M> {
     /// A function that gives the group a turn, for a state machine that has waited. It can be
     /// called on any thread.
     pub fn resumer(&self) -> impl Fn() + Send + Sync + use<M> {
-        let (group, inbox, below) = (self.id, Arc::downgrade(&self.inbox), Offset::ZERO);
+        let group = self.id;
+        let inbox = Arc::downgrade(&self.inbox);
         move || {
             if let Some(inbox) = inbox.upgrade() {
-                inbox.put(Input::Request(GroupRequest::Discard { group, below }));
+                inbox.put(Input::Request(GroupRequest::resume(group)));
             }
         }
     }

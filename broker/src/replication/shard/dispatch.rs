@@ -1,12 +1,12 @@
 //! Dispatches each input to its replica.
 
-use quorate_protocol::{GroupId, HybridTime, Offset, PeerMessage};
+use quorate_protocol::{GroupId, HybridTime, PeerMessage};
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::Shard;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::input::{Completion, GroupRequest, PeerEvent};
+use crate::replication::shard::input::{Completion, GroupRequest, PeerEvent, RESUME_MARK};
 use crate::replication::shard::memory::entry_bytes;
 use crate::replication::shard::replica::Replica;
 use crate::replication::status::Inspection;
@@ -53,7 +53,7 @@ impl<M: StateMachine> Shard<M> {
             }
             GroupRequest::Discard {
                 group,
-                below: Offset::ZERO,
+                below: RESUME_MARK,
             } => self.drive(group, out, Replica::resume_machine),
             GroupRequest::Discard { group, below } => {
                 self.drive(group, out, |replica, out| replica.discard(below, out));

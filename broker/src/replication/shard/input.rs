@@ -61,8 +61,8 @@ pub enum GroupRequest<M: StateMachine> {
     },
     /// Start an election now.
     Campaign(GroupId),
-    /// Remove the segments that end below an offset. The start of the log stays. No segment ends
-    /// below offset 0: that request resumes the work for which the state machine was not ready.
+    /// Remove the segments that end below an offset. The start of the log stays. `resume` also uses
+    /// this variant.
     Discard {
         /// The group.
         group: GroupId,
@@ -85,6 +85,20 @@ pub enum GroupRequest<M: StateMachine> {
     },
     /// Report the state of all groups that are led here.
     InspectLed(oneshot::Sender<Vec<(GroupId, Inspection)>>),
+}
+
+/// Marks a `Discard` as a request to resume: no segment ends below this offset. [`GroupRequest`]
+/// was released as an exhaustive enum, so a further variant would break programs.
+pub(super) const RESUME_MARK: Offset = Offset::ZERO;
+
+impl<M: StateMachine> GroupRequest<M> {
+    /// A request to resume the work for which a group's state machine was not ready.
+    pub(in crate::replication) const fn resume(group: GroupId) -> Self {
+        Self::Discard {
+            group,
+            below: RESUME_MARK,
+        }
+    }
 }
 
 /// The outcome of an action.

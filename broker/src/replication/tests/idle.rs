@@ -1,6 +1,6 @@
 //! Tests of idle Raft groups, whose heartbeats the shard sends and answers without their replicas.
 
-use quorate_protocol::{Offset, PeerBody, PeerMessage, Term};
+use quorate_protocol::{PeerBody, PeerMessage, Term};
 
 use crate::replication::machine::RaftRole;
 use crate::replication::shard::input::{GroupRequest, Input, PeerEvent};
@@ -160,9 +160,7 @@ impl QuietRun {
             self.sim.feed(id, vec![input]);
         }
         if !self.may_pause {
-            let group = GROUP;
-            let below = Offset::ZERO;
-            inputs.push(Input::Request(GroupRequest::Discard { group, below }));
+            inputs.push(Input::Request(GroupRequest::resume(GROUP)));
         }
         inputs.push(Input::Tick);
         self.sim.feed(id, inputs);
