@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_protocol::{ErrorCode, JobState, Offset};
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
+use crate::consumer_groups::strategy::events::NO_STREAM;
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JobAction, JobChange, JobFilter, JobRefusal, KnownJob, StoredPosition,
 };
@@ -109,7 +110,7 @@ impl PartitionedGroup {
                 revoked_from: None,
             },
         });
-        partition.queued.push((0, request));
+        partition.queued.push((NO_STREAM, request));
         self.changed.insert(key);
         // Both changes recall the partition, but an owner whose handler hangs would never release
         // it. One that is disconnected cannot be told, and keeps the partition for its session.

@@ -17,8 +17,8 @@ use quorate_protocol::{ErrorCode, Generation, GroupSettings, JobState, MemberId,
 
 use crate::consumer_groups::partitioned::balance::{Candidate, choose_owners};
 use crate::consumer_groups::strategy::events::{
-    Action, GroupPartitions, JoinRefusal, Joining, Led, Ownership, PartitionKey, QueueEvent,
-    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+    Action, GroupPartitions, JoinRefusal, Joining, Led, NO_STREAM, Ownership, PartitionKey,
+    QueueEvent, ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JobChange, JobFilter, JobRefusal, StoredPosition,
@@ -199,14 +199,14 @@ impl Strategy for PartitionedGroup {
         let Some(partition) = self.partitions.get_mut(&key) else {
             let code = ErrorCode::NOT_LEADER;
             self.actions.push(Action::Answer {
-                stream: 0,
+                stream: NO_STREAM,
                 request,
                 code,
             });
             return;
         };
         partition.queue.push(change);
-        partition.queued.push((0, request));
+        partition.queued.push((NO_STREAM, request));
         self.changed.insert(key);
     }
 
@@ -434,6 +434,7 @@ impl PartitionedGroup {
         if partition.writing.is_some() || now < partition.retry_at {
             return;
         }
+
         let Ownership {
             owner,
             generation,
@@ -449,6 +450,7 @@ impl PartitionedGroup {
         let over = partition.released || self.session_end(partition).is_none_or(|end| end <= now);
         let to_move =
             self.is_to_move(key, partition) && (passed || self.is_paused || now >= self.moves_at);
+
         let mut next_generation = generation.get();
         let session_to_store = self.session_to_store(now, partition);
         let mut changes = self.led_mut(key).take_queue(&mut next_generation);
@@ -484,6 +486,7 @@ impl PartitionedGroup {
                 });
             }
         }
+
         let partition = self.led_mut(key);
         if !changes.is_empty() || !partition.queued.is_empty() {
             partition.writing = Some(std::mem::take(&mut partition.queued));
@@ -549,6 +552,7 @@ impl PartitionedGroup {
         let pause = (PAUSE_PER_PAIR * pairs).min(MOVE_DELAY);
         self.choose_at = if pause < PAUSE_MIN { now } else { now + pause };
         self.is_outdated = false;
+
         let mut last: Option<(&str, Arc<[usize]>)> = None;
         let mut candidates = Vec::with_capacity(self.cluster.len());
         for (partition, topic) in &self.cluster {
@@ -564,6 +568,7 @@ impl PartitionedGroup {
             });
             last = Some((topic, eligible));
         }
+
         self.targets = if self.is_paused {
             BTreeMap::new()
         } else {

@@ -14,7 +14,7 @@ use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::notices::HolderNotice;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::events::{
-    DeadLetterWriter, PartitionKey, ReceiptAnswers, UnusedAnswers,
+    DeadLetterWriter, NO_STREAM, PartitionKey, ReceiptAnswers, UnusedAnswers,
 };
 use crate::partition::cursors::{LeaseTerms, RetryDelay, StoredDelivery};
 
@@ -30,7 +30,7 @@ struct ValidAnswers {
 }
 
 impl WorkQueue {
-    /// Applies answers given by receipt; the reply uses stream number 0. Returns `None` if this
+    /// Applies answers given by receipt; the reply uses `NO_STREAM`. Returns `None` if this
     /// broker cannot validate the receipts yet.
     pub(super) fn apply_receipts(
         &mut self,
@@ -61,7 +61,7 @@ impl WorkQueue {
         }
 
         // Even a lost receipt waits for the write in flight, which may be what has ended it.
-        partition.requests.push((0, request));
+        partition.requests.push((NO_STREAM, request));
         self.changed.insert(key);
 
         let is_failure = |answer: &&FailedLoan| {
@@ -78,6 +78,7 @@ impl WorkQueue {
             .iter()
             .filter(is_failure)
             .map(|answer| answer.record);
+
         let mut notice = HolderNotice {
             failures: failures.collect(),
             passed: valid.done,
@@ -124,6 +125,7 @@ impl WorkQueue {
             unused.lost.extend((!holds).then_some(record.offset));
             holds
         };
+
         let done = answers.done.iter().filter(|record| holds(record));
         valid.done.extend(done.map(|record| record.offset));
         for failed in answers.failed.iter().filter(|failed| holds(&failed.record)) {

@@ -7,7 +7,7 @@ use quorate_protocol::{JobState, MemberId};
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::notices::HolderNotice;
-use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::{NO_STREAM, PartitionKey};
 use crate::consumer_groups::strategy::jobs::{JobAction, JobChange, JobRefusal};
 use crate::consumer_groups::strategy::members::{Member, MemberAssignment};
 
@@ -28,6 +28,7 @@ impl WorkQueue {
         if load.is_some_and(MemberLoad::is_reading) {
             return Err(JobRefusal::Undecided);
         }
+
         let gives_back = |Member { joining, .. }: &Member| {
             !joining.delivers_early && joining.topics.match_topic(&partition.topic)
         };
@@ -46,7 +47,7 @@ impl WorkQueue {
             JobAction::Retry => partition.retry_job(&job, &self.settings),
             JobAction::Finish => partition.finish_job(change.offset),
         }
-        partition.requests.push((0, request));
+        partition.requests.push((NO_STREAM, request));
         self.changed.insert(key);
         Ok(job.state)
     }

@@ -31,7 +31,7 @@ use quorate_protocol::{
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
 use crate::consumer_groups::strategy::events::{
-    Action, GroupPartitions, JoinRefusal, Joining, Ownership, PartitionKey, QueueEvent,
+    Action, GroupPartitions, JoinRefusal, Joining, NO_STREAM, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{
@@ -187,6 +187,7 @@ impl WorkQueue {
             }
             let load = self.loads.get_mut(&stream).expect("each stream has a load");
             load.leased += records;
+
             for offset in lost {
                 self.notify_holder(
                     now,
@@ -222,6 +223,7 @@ impl WorkQueue {
             self.ready.remove(&key);
             return;
         };
+
         partition.end_waits(now, attempts_max);
         partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
@@ -253,6 +255,7 @@ impl WorkQueue {
             let partition = key;
             self.actions.push(Action::Await { partition, above });
         }
+
         if partition.has_work(now) {
             self.ready.insert(key);
         } else {
@@ -374,11 +377,11 @@ impl Strategy for WorkQueue {
                     partition.rewinds.push((from, request));
                 } else {
                     partition.change(change);
-                    partition.requests.push((0, request));
+                    partition.requests.push((NO_STREAM, request));
                 }
                 self.changed.insert(key);
             }
-            None => self.answer(0, request, ErrorCode::NOT_LEADER),
+            None => self.answer(NO_STREAM, request, ErrorCode::NOT_LEADER),
         }
     }
 
@@ -397,6 +400,7 @@ impl Strategy for WorkQueue {
             ..
         } = partitions;
         let names: BTreeMap<_, _> = cluster.into_iter().collect();
+
         let ended = self.partitions.extract_if(.., |key, partition| {
             led.get(key).is_none_or(|led| led.term != partition.term)
         });
@@ -409,6 +413,7 @@ impl Strategy for WorkQueue {
             self.end_partition(partition, code);
             self.changed.insert(key);
         }
+
         for (key, led) in led {
             // The name is known only while a member consumes the topic.
             let name = names.get(&key).cloned();
@@ -421,6 +426,7 @@ impl Strategy for WorkQueue {
                 self.changed.insert(key);
                 continue;
             }
+
             let mut partition = match (cursor(key), self.partitions.remove(&key)) {
                 (None, Some(known)) => known,
                 (cursor, known) => {
@@ -433,6 +439,7 @@ impl Strategy for WorkQueue {
                     }
                 }
             };
+
             partition.topic = name.unwrap_or_default();
             partition.catch_up(&led);
             self.sessions_at = now;
@@ -474,6 +481,7 @@ impl Strategy for WorkQueue {
         for (stream, request) in answered {
             self.answer(stream, request, code);
         }
+
         // After a failed write the state of the log is unknown. Then, and after a rewind, it is
         // loaded again, and the members claim their records.
         if (moved || must_reload)
@@ -486,6 +494,7 @@ impl Strategy for WorkQueue {
             };
             self.end_partition(partition, code);
         }
+
         for id in may_have {
             self.assign(id, key);
         }

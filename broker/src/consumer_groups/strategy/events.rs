@@ -20,9 +20,11 @@ pub(crate) type PartitionKey = (TopicId, PartitionId);
 /// one key.
 pub(crate) type KeyHash = Option<NonZeroU64>;
 
-/// Identifies a member's stream on this broker, counted from 1. Requests that come from no member's
-/// stream use 0.
+/// Identifies a member's stream on this broker, counted from 1.
 pub(crate) type StreamNumber = u64;
+
+/// Takes the place of a stream in the request of an operator, or of a worker with a receipt.
+pub(crate) const NO_STREAM: StreamNumber = 0;
 
 /// Work that a strategy asks the dispatcher to do.
 #[derive(Debug, Clone, PartialEq, Eq)]

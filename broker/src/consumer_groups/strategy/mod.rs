@@ -62,7 +62,7 @@ pub(crate) trait Strategy: Send {
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
     );
 
-    /// Applies answers given by receipt; the reply uses stream number 0. Returns `None` if this
+    /// Applies answers given by receipt; the reply uses `NO_STREAM`. Returns `None` if this
     /// broker cannot validate the receipts yet.
     fn settle_receipts(
         &mut self,
@@ -91,7 +91,7 @@ pub(crate) trait Strategy: Send {
     fn jobs(&self, now: Duration, stored: &StoredPosition<'_>, filter: &JobFilter) -> FirstJobs;
 
     /// Retries or finishes a record, and returns its state before. Unless that is refused, a reply
-    /// with stream number 0 follows.
+    /// with `NO_STREAM` follows.
     fn change_job(
         &mut self,
         now: Duration,
@@ -103,7 +103,7 @@ pub(crate) trait Strategy: Send {
     /// Handles an event of a work queue.
     fn take_event(&mut self, now: Duration, event: QueueEvent);
 
-    /// Changes the position of the group in a partition. The reply uses stream number 0.
+    /// Changes the position of the group in a partition. The reply uses `NO_STREAM`.
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange);
 
     /// Forgets the parked records below the start of a log, as the write that begins now does.

@@ -55,7 +55,9 @@ use crate::consumer_groups::queue::partition::lease_times::LeaseTimes;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::queue::partition::receipt_leases::ReceiptLease;
 use crate::consumer_groups::strategy::crashes::Crashes;
-use crate::consumer_groups::strategy::events::{KeysRead, Led, StreamNumber, WorkCounts};
+use crate::consumer_groups::strategy::events::{
+    KeysRead, Led, NO_STREAM, StreamNumber, WorkCounts,
+};
 use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
 use crate::partition::cursors::{CursorChange, GroupCursor};
 
@@ -196,6 +198,7 @@ impl QueuePartition {
         let Some(cursor) = cursor else {
             return partition;
         };
+
         for (start, end) in cursor.open() {
             partition.free.insert(start, end);
         }
@@ -206,9 +209,11 @@ impl QueuePartition {
         partition.end = partition.end.max(cursor.reach());
         partition.consumed_below = partition.end;
         partition.free.insert(cursor.reach(), partition.end);
+
         partition.load_failures(cursor, now, wall_start);
         partition.load_leases(cursor, now);
         partition.load_delays(cursor);
+
         let members = cursor.holders().map(|(member, session_ms)| {
             let session = Duration::from_millis(u64::from(session_ms));
             (member, MemberLeases::from_log(session, led.since))
@@ -369,6 +374,7 @@ impl QueuePartition {
         if !leases.known {
             self.reclaiming_below = self.reclaiming_below.max(self.unknown_below);
         }
+
         // A session of 0 removes the member from the log.
         self.changes.push(CursorChange::Hold {
             member: id,
@@ -486,6 +492,7 @@ impl QueuePartition {
         for (start, end) in std::mem::take(&mut leases.held).iter() {
             self.free.insert(start, end);
         }
+
         let mut held = RangeSet::default();
         for (start, end) in claimed {
             for (from, to) in self.delayed.remove(*start, *end).iter() {
@@ -496,6 +503,7 @@ impl QueuePartition {
                 held.insert(from, to);
             }
         }
+
         let records = held.len();
         leases.has_claimed = true;
         leases.known = true;
@@ -711,6 +719,7 @@ impl QueuePartition {
             self.changes
                 .retain(|change| !matches!(change, CursorChange::Defer { .. }));
         }
+
         self.writing = Some(Writing {
             requests: std::mem::take(&mut self.requests),
             members,
@@ -749,7 +758,10 @@ impl QueuePartition {
             .writing
             .into_iter()
             .flat_map(|writing| writing.requests);
-        let rewinds = self.rewinds.into_iter().map(|(_, request)| (0, request));
+        let rewinds = self
+            .rewinds
+            .into_iter()
+            .map(|(_, request)| (NO_STREAM, request));
         let requests = writing.chain(self.requests).chain(rewinds).collect();
         let members = self.members.into_values();
         let assigned = members.filter_map(|leases| Some((leases.assigned?, leases.held.len())));

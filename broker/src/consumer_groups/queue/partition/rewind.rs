@@ -6,6 +6,7 @@ use quorate_protocol::{MemberId, Offset, RangeSet, offset_ranges, offset_runs};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::queue::partition::missed::RANGES_MAX;
+use crate::consumer_groups::strategy::events::NO_STREAM;
 use crate::partition::cursors::CursorChange;
 
 impl QueuePartition {
@@ -28,8 +29,11 @@ impl QueuePartition {
             self.changes.push(CursorChange::Rewind { from, runs });
         }
 
-        self.requests
-            .extend(self.rewinds.drain(..).map(|(_, request)| (0, request)));
+        self.requests.extend(
+            self.rewinds
+                .drain(..)
+                .map(|(_, request)| (NO_STREAM, request)),
+        );
         true
     }
 

@@ -29,8 +29,8 @@ use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{
-    Action, JoinRefusal, Joining, Led, Ownership, PartitionKey, QueueEvent, ReceiptAnswers,
-    StreamNumber, UnusedAnswers, WorkCounts,
+    Action, JoinRefusal, Joining, Led, NO_STREAM, Ownership, PartitionKey, QueueEvent,
+    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{FirstJobs, JobChange, JobFilter, JobRefusal};
 use crate::metadata::{ConsumerGroup, GroupPause, Watch};
@@ -211,12 +211,14 @@ impl Dispatcher {
             return self.end().await;
         }
         self.refresh();
+
         loop {
             self.check_wake_ups();
             let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
             let now = self.now();
             self.strategy.set_clock(now, wall);
             let pause_end = self.apply_pause(now, wall);
+
             let deadline = self.decide_job_requests(now);
             let (actions, wake) = self.strategy.poll(now);
             let wake = deadline
@@ -229,6 +231,7 @@ impl Dispatcher {
             let wake = self
                 .answer_counts(now)
                 .map_or(wake, |until| until.min(wake));
+
             self.crashes.retain(|_, (_, until)| now < *until);
             if self.strategy.is_idle()
                 && self.crashes.is_empty()
@@ -237,6 +240,7 @@ impl Dispatcher {
             {
                 return;
             }
+
             tokio::select! {
                 Some(input) = self.inputs.recv() => self.handle(input),
                 Some(written) = self.writes.join_next() => self.handle_written(written),
@@ -316,6 +320,7 @@ impl Dispatcher {
         let Some(group) = current.filter(is_changed) else {
             return;
         };
+
         self.group = Arc::clone(group);
         self.strategy.set_settings(&group.settings);
         let frame = self.settings().to_frame();
@@ -484,7 +489,7 @@ impl Dispatcher {
             Action::ReadKeys { partition, from } => self.read_keys(partition, from),
             Action::Await { partition, above } => self.wait_for_records(partition, above),
             Action::Answer {
-                stream: 0,
+                stream: NO_STREAM,
                 request,
                 code,
             } => {
