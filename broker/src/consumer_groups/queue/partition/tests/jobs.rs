@@ -6,6 +6,9 @@ use super::*;
 use crate::consumer_groups::strategy::jobs::{JOBS_AT_ONCE, JobFilter, JobRefusal};
 
 const FIRST: Offset = Offset::ZERO;
+const RETRIED: Offset = Offset::ZERO;
+const FINISHED: Offset = Offset::new(1);
+const UNTOUCHED: Offset = Offset::new(2);
 
 fn retry(partition: &mut QueuePartition, offset: Offset) {
     let job = partition.job(offset, START).unwrap();
@@ -75,31 +78,65 @@ fn next_leader_does_not_delay_a_retried_record() {
     );
 }
 
-#[test]
-fn next_leader_ignores_the_former_holder() {
-    let mut log = log();
-    let mut partition = lead(&mut log, START);
+/// A leader that has leased three records to `MEMBER`. An operator has then retried the first and
+/// finished the second, and the log has neither change yet.
+fn with_changed_jobs(log: &mut Cursors) -> QueuePartition {
+    let mut partition = lead(log, START);
     assert_eq!(lease(&mut partition, 3).0, [0, 1, 2]);
-    retry(&mut partition, FIRST);
-    partition.finish_job(Offset::new(1));
-    assert!(!partition.has_work(START), "the retry is not stored yet");
-    write(&mut partition, &mut log);
-    let next = take_over(&log, START);
-    for (offset, counts) in (0..).map(Offset::new).zip([false, false, true]) {
-        let receipt = LentRecord { offset, attempt: 1 };
-        assert_eq!(next.may_have_had(MEMBER, &first_failure(offset, 0)), counts);
-        assert_eq!(next.is_leased_to(MEMBER, &receipt), counts);
-        assert_eq!(next.leased_delivery(offset), None);
-    }
-    let claimed = || [(FIRST, Offset::new(3))].into_iter();
-    assert_eq!(next.lost_by(MEMBER, claimed()), [FIRST]);
-    assert_eq!(next.job(Offset::new(2), START), Err(JobRefusal::Undecided));
 
-    assert_eq!(lease(&mut partition, 3), (vec![0], vec![(FIRST, 1)]));
-    assert!(!partition.may_have_had(MEMBER, &first_failure(FIRST, 0)));
+    retry(&mut partition, RETRIED);
+    partition.finish_job(FINISHED);
+    partition
+}
+
+/// The records that a next leader takes from `MEMBER` if it claims all three.
+fn lost_claims(log: &Cursors) -> Vec<Offset> {
+    let claimed = [(RETRIED, UNTOUCHED.next())];
+    take_over(log, START).lost_by(MEMBER, claimed.into_iter())
+}
+
+#[test]
+fn retried_job_is_leased_again_once_the_retry_is_stored() {
+    let mut log = log();
+    let mut partition = with_changed_jobs(&mut log);
+    assert!(!partition.has_work(START));
+
     write(&mut partition, &mut log);
-    let lost = take_over(&log, START).lost_by(MEMBER, claimed());
-    assert!(lost.is_empty(), "it holds the second attempt");
+
+    let (leased, failed_attempts) = lease(&mut partition, 3);
+    assert_eq!(leased, [RETRIED.get()]);
+    assert_eq!(failed_attempts, [(RETRIED, 1)]);
+    assert!(!partition.may_have_had(MEMBER, &first_failure(RETRIED, 0)));
+}
+
+#[test]
+fn next_leader_accepts_answers_only_for_the_untouched_job() {
+    let mut log = log();
+    write(&mut with_changed_jobs(&mut log), &mut log);
+
+    let next = take_over(&log, START);
+
+    for (offset, is_accepted) in [(RETRIED, false), (FINISHED, false), (UNTOUCHED, true)] {
+        let failure = first_failure(offset, 0);
+        let receipt = LentRecord { offset, attempt: 1 };
+        assert_eq!(next.may_have_had(MEMBER, &failure), is_accepted, "{offset}");
+        assert_eq!(next.is_leased_to(MEMBER, &receipt), is_accepted, "{offset}");
+        assert_eq!(next.leased_delivery(offset), None, "{offset}");
+    }
+    assert_eq!(next.job(UNTOUCHED, START), Err(JobRefusal::Undecided));
+}
+
+#[test]
+fn claim_of_a_retried_job_holds_only_for_its_new_attempt() {
+    let mut log = log();
+    let mut partition = with_changed_jobs(&mut log);
+    write(&mut partition, &mut log);
+    assert_eq!(lost_claims(&log), [RETRIED]);
+
+    assert_eq!(lease(&mut partition, 3).0, [RETRIED.get()]);
+    write(&mut partition, &mut log);
+
+    assert!(lost_claims(&log).is_empty());
 }
 
 #[test]
