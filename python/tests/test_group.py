@@ -43,7 +43,7 @@ def test_answers_decide_what_comes_again(topic: str) -> None:
             (partition,) = (await client.admin.describe_group(topic))["partitions"]
             assert (partition["committed"], partition["aside"]) == (4, 1)
             assert await client.admin.redrive_group(topic, dry_run=True) == 1
-            assert (await client.admin.list_aside(topic))["total"] == 1
+            assert (await client.admin.list_parked(topic))["total"] == 1
             assert not (await client.admin.create_group(topic))["changed"]
             altered = await client.admin.alter_group(topic, priority=True)
             assert altered["settings"]["priority"] == "true"

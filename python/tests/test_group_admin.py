@@ -25,13 +25,15 @@ def test_records_are_listed_dropped_and_moved_back(topic: str) -> None:
                     next(records).reject("no price")
                 group.commit()
 
-        first = admin.list_aside(topic, limit=1)
+        first = admin.list_parked(topic, limit=1)
         assert [record["reason"] for record in first["records"]] == ["no price"]
-        assert admin.list_aside(topic, after=first["next"])["records"][0]["offset"] == 1
+        assert admin.list_parked(topic, after=first["next"])["records"][0]["offset"] == 1
         with pytest.raises(ValueError, match="limit"):
-            admin.list_aside(topic, limit=0)
-        assert admin.drop_aside(topic, f"{topic}/0@0", f"{topic}/0@1") == 2
-        assert admin.list_aside(topic)["total"] == 0
+            admin.list_parked(topic, limit=0)
+        assert admin.drop_parked(topic, f"{topic}/0@0", f"{topic}/0@1") == 2
+        assert admin.list_parked(topic)["total"] == 0
+        assert admin.list_aside == admin.list_parked
+        assert admin.drop_aside == admin.drop_parked
 
         assert admin.redrive_dead_letters(letters, dry_run=True) == 2
         assert [admin.redrive_dead_letters(letters) for _ in range(2)] == [2, 0]

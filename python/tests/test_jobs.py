@@ -201,7 +201,7 @@ def test_with_record_answers_in_every_way(client: blocking.Client, topic: str) -
             consume(error)
         assert _attempts(client, topic, 2) == {"raises": attempt, "unrelated": 1}
 
-    assert [one["reason"] for one in client.admin.list_aside(topic)["records"]] == ["no price"] * 3
+    assert [one["reason"] for one in client.admin.list_parked(topic)["records"]] == ["no price"] * 3
 
 
 @pytest.mark.parametrize(("status", "attempt"), [(0, 1), (1, 2)])
@@ -637,7 +637,7 @@ def test_missing_dead_letter_is_logged(
         _take(group).reject("why " * 100)
     (message,) = (line for line in caplog.messages if "parked without a copy" in line)
     assert f"{topic}.failed" in message
-    (parked,) = client.admin.list_aside(topic)["records"]
+    (parked,) = client.admin.list_parked(topic)["records"]
     assert "..." in parked["reason"]
     assert f"; no copy in {topic}.failed: " in parked["reason"]
     assert any(event["event"] == "dead_letter_failed" for event in client.events())

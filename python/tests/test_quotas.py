@@ -43,7 +43,7 @@ def test_record_is_parked_if_a_quota_refuses_its_dead_letter(topic: str) -> None
         with client.group(topic, [topic], dead_letter=letters) as group:
             next(iter(group)).reject("no price")
             group.commit()
-        (parked,) = client.admin.list_aside(topic)["records"]
+        (parked,) = client.admin.list_parked(topic)["records"]
         assert parked["reason"].startswith(f"no price; no copy in {letters}: ")
         assert f"quota `topic:{letters}`" in parked["reason"]
 

@@ -35,7 +35,7 @@ def test_failure_has_its_causes(topic: str, caplog: pytest.LogCaptureFixture) ->
         client.publish(topic, "order")
         with client.group(topic, [topic], retry_attempts_max=1) as group:
             group.run(handle)
-        (parked,) = client.admin.list_aside(topic)["records"]
+        (parked,) = client.admin.list_parked(topic)["records"]
     assert parked["reason"] == "RuntimeError: no invoice: OSError: disk full"
     assert "OSError: disk full" in caplog.text
 

@@ -120,14 +120,14 @@ def test_each_coroutine_can_be_cancelled(topic: str, tmp_path: Path, when_comple
         await cancel(admin.alter_group, missing, retry_attempts_max=3)
         await cancel(admin.reset_group, missing, "earliest")
         await cancel(admin.replay_group, missing, "earliest")
-        await cancel(admin.drop_aside, missing, f"{topic}/0@0")
+        await cancel(admin.drop_parked, missing, f"{topic}/0@0")
         for listing in (admin.list_topics, admin.list_groups, admin.cluster_status):
             await cancel(listing)
         for of_name in (
             admin.describe_topic,
             admin.delete_topic,
             admin.describe_group,
-            admin.list_aside,
+            admin.list_parked,
             admin.redrive_group,
             admin.redrive_dead_letters,
             admin.delete_group,

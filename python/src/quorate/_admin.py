@@ -190,7 +190,7 @@ class Admin:
         function = quick.quorate_group_finish_job
         return await self._json(function, text(group, "group"), text(record, "record"))
 
-    async def list_aside(
+    async def list_parked(
         self, group: str, *, topic: str | None = None, after: str | None = None, limit: int = 1024
     ) -> Json:
         """A page of the records that a consumer group has parked, with attempts and reasons.
@@ -208,13 +208,17 @@ class Admin:
             quick.quorate_group_aside_page, text(group, "group"), only, last, limit
         )
 
-    async def drop_aside(self, group: str, *records: str) -> int:
+    async def drop_parked(self, group: str, *records: str) -> int:
         """Marks parked records of a consumer group, such as `jobs/0@17`, as done.
 
         Returns their number. If one of them is not parked, none is dropped.
         """
         named = b",".join(text(record, "record") for record in records)
         return await self._count(quick.quorate_group_drop, text(group, "group"), named)
+
+    # The names of versions up to 0.6.
+    list_aside = list_parked
+    drop_aside = drop_parked
 
     async def list_groups(self) -> list[Json]:
         """All consumer groups."""

@@ -625,7 +625,9 @@ class Admin:
     list_jobs = _waiting(_admin.Admin.list_jobs)
     retry_job = _waiting(_admin.Admin.retry_job)
     finish_job = _waiting(_admin.Admin.finish_job)
-    list_aside = _waiting(_admin.Admin.list_aside)
-    drop_aside = _waiting(_admin.Admin.drop_aside)
+    list_parked = _waiting(_admin.Admin.list_parked)
+    drop_parked = _waiting(_admin.Admin.drop_parked)
+    list_aside = list_parked
+    drop_aside = drop_parked
     redrive_dead_letters = _waiting(_admin.Admin.redrive_dead_letters)
     delete_group = _waiting(_admin.Admin.delete_group)
