@@ -18,7 +18,7 @@ struct shop {
   quorate_client_t *client;
   const char *topic;
   quorate_producer_t *producer;
-  unsigned published, handled, set_aside, failed;
+  unsigned published, handled, parked, failed;
   unsigned char times[ORDERS_MAX]; /* how often each order was handled */
 };
 
@@ -60,7 +60,7 @@ static quorate_status_t handle(struct shop *shop, struct member *member, quorate
           (const char *)record->payload);
   order = strtoul(text, NULL, 10) % ORDERS_MAX;
   if (order == UNREADABLE) {
-    shop->set_aside++;
+    shop->parked++;
     return quorate_batch_reject_at(batch, at, "the order has no price");
   }
   if (order == UNLUCKY && record->attempt == 1) {
@@ -112,7 +112,7 @@ static int share(struct shop *shop, struct member *one, struct member *other) {
   if (publish(shop) != 0) {
     return 1;
   }
-  for (tries = 0; shop->handled + shop->set_aside < shop->published; tries++) {
+  for (tries = 0; shop->handled + shop->parked < shop->published; tries++) {
     if (tries == 1500) {
       fprintf(stderr, "group: some orders have not arrived within 30 s\n");
       return 1;
@@ -133,7 +133,7 @@ static void report(const struct shop *shop, const struct member *one) {
     partitions += one->partitions[i];
   }
   printf("%u of %u orders handled once, %u parked, %u failed first\n", once, shop->published,
-         shop->set_aside, shop->failed);
+         shop->parked, shop->failed);
   printf("the remaining member has %u partitions\n", partitions);
 }
 

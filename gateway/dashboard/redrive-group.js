@@ -10,11 +10,11 @@ export class RedriveGroup extends Component {
   }
 
   render({ group, close }) {
-    const aside = group.partitions.reduce((all, at) => all + at.aside, 0);
+    const parked = group.partitions.reduce((all, at) => all + at.aside, 0);
     return html`
-      <${Dialog} title="Deliver again" verb="Deliver again" ready=${aside > 0}
+      <${Dialog} title="Deliver again" verb="Deliver again" ready=${parked > 0}
                  act=${() => this.redrive()} close=${close}>
-        <p>${group.name} has parked ${plural(aside, "message")}, because handling failed. Its members get them again, with
+        <p>${group.name} has parked ${plural(parked, "message")}, because handling failed. Its members get them again, with
           a new count of attempts.</p>
       <//>`;
   }

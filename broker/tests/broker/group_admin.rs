@@ -51,7 +51,7 @@ async fn partition_without_a_leader_fails_the_request() {
     let admin = client.admin();
 
     let missing = "no leader answered for jobs/2";
-    let (described, listed, aside, counted, idle) = tokio::join!(
+    let (described, listed, parked, counted, idle) = tokio::join!(
         admin.partial_group("none"),
         admin.groups(),
         admin.list_aside("none", None),
@@ -63,7 +63,7 @@ async fn partition_without_a_leader_fails_the_request() {
     for error in [
         described.complete().err(),
         listed.err(),
-        aside.err(),
+        parked.err(),
         counted.err(),
     ] {
         let error = error.unwrap();

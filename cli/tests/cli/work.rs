@@ -54,8 +54,8 @@ fn exit_status_of_a_command_decides_about_its_message() {
     let expected = expected.map(|(offset, attempt, result)| (offset, attempt, result.to_owned()));
     assert_eq!(handled, expected);
     assert_eq!(worker.end(Signal::TERM), Some(0));
-    let aside = home.json(&["group", "aside", "g"]);
-    assert_eq!(aside["records"][0]["offset"], 1);
+    let parked = home.json(&["group", "aside", "g"]);
+    assert_eq!(parked["records"][0]["offset"], 1);
     let redrive = ["group", "redrive", "g"];
     let counted = home.json(&[&redrive[..], &["--dry-run"]].concat());
     assert_eq!(

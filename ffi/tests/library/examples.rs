@@ -101,10 +101,10 @@ fn members_of_a_group_share_the_work_and_take_over() {
         .split(' ')
         .filter_map(|word| word.parse().ok())
         .collect();
-    let [once, published, set_aside, failed] = numbers[..] else {
+    let [once, published, parked, failed] = numbers[..] else {
         panic!("{printed}")
     };
-    assert_eq!((once, set_aside, failed), (published - 1, 1, 1));
+    assert_eq!((once, parked, failed), (published - 1, 1, 1));
     assert_eq!(lines[2], "the remaining member has 4 partitions");
 }
 

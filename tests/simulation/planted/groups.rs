@@ -91,7 +91,7 @@ pub(super) const ALL: &[Planted] = &[
     },
     // A record is parked one attempt too early.
     Planted {
-        name: "set-aside-early",
+        name: "parked-early",
         file: "sdk/src/group/progress.rs",
         right: "rules.attempts_max > 0 && attempt >= rules.attempts_max;",
         wrong: "rules.attempts_max > 0 && attempt + u32::from(PLANTED) >= rules.attempts_max;",

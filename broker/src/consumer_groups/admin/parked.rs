@@ -24,7 +24,7 @@ impl ConsumerGroups {
     ///
     /// # Errors
     /// There is no such group.
-    pub(crate) fn list_aside(
+    pub(crate) fn list_parked_offsets(
         &self,
         wanted: ListAside,
         viewer: &Viewer<'_>,

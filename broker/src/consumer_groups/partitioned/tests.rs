@@ -174,14 +174,14 @@ impl World {
             Event::Thaw(at) => self.clients[at].frozen = false,
             Event::Failover(behind) => self.failover(behind),
             Event::Redrive(number) => {
-                let aside = CursorChange::Fail {
+                let park = CursorChange::Fail {
                     offset: Offset::ZERO,
                     attempts: 1,
                     parked: true,
                     delay: RetryDelay::default(),
                     reason: String::new(),
                 };
-                self.leader.change(0, key(number), aside);
+                self.leader.change(0, key(number), park);
                 self.leader.change(0, key(number), CursorChange::Reopen);
             }
             Event::Wait(steps) => {

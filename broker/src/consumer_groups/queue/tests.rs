@@ -541,7 +541,10 @@ impl World {
         client.assignments.retain(|_, held| *held != partition);
         client.assignments.insert(assignment, partition);
         let stream = client.stream.unwrap();
-        let failed = client.unconfirmed.iter().map(|(at, aside)| (*at, *aside));
+        let failed = client
+            .unconfirmed
+            .iter()
+            .map(|(at, is_parked)| (*at, *is_parked));
         let failed = failed.filter(|((key, _), _)| *key == partition);
         let failures = Settle {
             request: 0,
@@ -569,11 +572,11 @@ impl World {
     }
 }
 
-fn failure(((_, offset), aside): &(Place, bool)) -> FailedRecord {
+fn failure(((_, offset), is_parked): &(Place, bool)) -> FailedRecord {
     FailedRecord {
         offset: *offset,
         attempts: 1,
-        aside: *aside,
+        aside: *is_parked,
         delay_ms: 700,
         reason: Text::default(),
     }

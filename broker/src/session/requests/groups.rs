@@ -278,9 +278,12 @@ pub(super) fn record_of(wanted: &ChangeJob) -> String {
     )
 }
 
-pub(super) async fn aside(session: &Session, wanted: &ListAside) -> Result<AsideList, Refusal> {
+pub(super) async fn parked_offsets(
+    session: &Session,
+    wanted: &ListAside,
+) -> Result<AsideList, Refusal> {
     let viewer = viewer_of(session, &wanted.name).await?;
-    Ok(groups(session).list_aside(wanted.clone(), &viewer)?)
+    Ok(groups(session).list_parked_offsets(wanted.clone(), &viewer)?)
 }
 
 pub(super) async fn parked(session: &Session, wanted: &ListParked) -> Result<ParkedList, Refusal> {

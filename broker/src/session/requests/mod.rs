@@ -431,7 +431,7 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::DescribeGroup(r, rpc) => rpc.reply(&groups::describe(session, r).await?),
         R::DescribeGroupWork(r, rpc) => rpc.reply(&groups::work(session, r).await?),
         R::ListGroupMembers(r, rpc) => rpc.reply(&groups::members(session, r).await?),
-        R::ListAside(r, rpc) => rpc.reply(&groups::aside(session, r).await?),
+        R::ListAside(r, rpc) => rpc.reply(&groups::parked_offsets(session, r).await?),
         R::ListParked(r, rpc) => rpc.reply(&groups::parked(session, r).await?),
         R::SurveyGroup(r, rpc) => rpc.reply(&groups::survey(session, r).await?),
         R::ChangeGroup(r, rpc) if r.kind == GroupChangeKind::RESET => {
