@@ -169,7 +169,8 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
         Sink::Warnings => write_warning(metadata, &text),
         Sink::Nowhere => {}
         Sink::Stderr => {
-            let (level, target) = (metadata.level(), metadata.target());
+            let level = metadata.level();
+            let target = metadata.target();
             // If stderr is closed, the message is lost: there is nowhere else to report that.
             let _ = writeln!(std::io::stderr(), "{level} {target}: {text}");
         }

@@ -48,7 +48,9 @@ impl ClientHandle {
 
         let executor = choose_runtime(options.client.hosting, &environment)?;
         let core = Core::new(options, environment, executor);
-        let (pool, cancelled) = (Arc::clone(&core.pool), core.cancel.clone());
+
+        let pool = Arc::clone(&core.pool);
+        let cancelled = core.cancel.clone();
         core.spawn_or(cancelled.cancelled_owned(), move |error| {
             pool.abandon(error)
         });

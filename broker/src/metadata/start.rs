@@ -58,7 +58,7 @@ impl Metadata {
         Self::start_in_zone(config, "", Arc::default(), environment).await
     }
 
-    /// The same for a broker with a zone, and with more to report about itself.
+    /// Like [`Self::start`], for a broker with a zone, and with more to report about itself.
     pub(crate) async fn start_in_zone(
         config: Config,
         zone: &str,
@@ -207,11 +207,14 @@ fn start_controllers(
         Task::essential("local replicas"),
         local_replicas.run(stop.clone()),
     );
+
     handler.balancer.get_or_init(|| Box::new(balancer.clone()));
     let removal = watch_removal(context.clone(), stop.clone());
     metrics.start_task(tracker, Task::background("removal of this broker"), removal);
+
     let reconciling = Reconciler::new(context.clone()).run(stop.clone());
     metrics.start_task(tracker, Task::background("reconciler"), reconciling);
+
     let balancing = stop.run_until_cancelled_owned(balancer.clone().run());
     metrics.start_task(tracker, Task::background("balancer"), balancing);
     reconciled_epoch
@@ -229,8 +232,10 @@ fn start_group_tasks(
 ) {
     let voters = maintain_voters(Arc::clone(proposer), Arc::clone(clock), stop.clone());
     metrics.start_task(tracker, Task::background("voters of the metadata"), voters);
+
     let raising = raise_without_topics(Arc::clone(proposer), newest_level, stop.clone());
     metrics.start_task(tracker, Task::background("feature level"), raising);
+
     let applied = Arc::clone(applied);
     let clock = Arc::clone(clock);
     let trials = end_expired_trials(Arc::clone(proposer), applied, clock, stop.clone());
@@ -253,6 +258,7 @@ async fn register(
         broker_name: config.registration.name.clone(),
         zone: zone.to_owned(),
     };
+
     let registering = async {
         own_zone.record_early().await;
         register_and_catch_up(config, proposer).await?;
@@ -270,6 +276,7 @@ async fn register(
         () = removed_before_start(liveness), if !config.fresh => return Err(MetadataStartError::Removed),
         registered = registering => registered?,
     }
+
     let id = assign_cluster_id_later(Arc::clone(proposer), candidate);
     let zone = own_zone.record_later();
     environment.start_task(Task::background("registration"), async {
@@ -378,8 +385,10 @@ fn handle_peer_requests(
         follower_reads: FollowerReads::new(leaders.clone(), Arc::clone(&environment.clock)),
         balancer: OnceLock::new(),
     });
+
     let checks = Arc::clone(&handler.follower_reads).run();
     environment.start_task(Task::essential("follower reads"), checks);
+
     if let Some(peers) = &proposer.directory().peers {
         peers.set_request_handler(Arc::new(ReadIndexHandler {
             proposer: Arc::downgrade(proposer),

@@ -43,13 +43,13 @@ const WITHOUT_CURSORS: u16 = 1;
 const WITH_CURSORS: u16 = 2;
 /// A state of a log from which records were removed by compaction or by a request.
 const WITH_REMOVED: u16 = 3;
-/// The same, followed by the details of the cursors. From feature level 3 on.
+/// The state of `WITH_REMOVED`, followed by the details of the cursors. From feature level 3 on.
 const WITH_DETAILS: u16 = 4;
-/// The same, followed by the positions of spools. From feature level 3 on.
+/// The state of `WITH_DETAILS`, followed by the positions of spools. From feature level 3 on.
 const WITH_SPOOLS: u16 = 5;
-/// The same with an empty window of message ids, followed by the replica's own part and its u32
-/// length. That part has the ids that this replica has not written to files yet, and how far its
-/// files must reach. From feature level 3 on.
+/// The state of `WITH_SPOOLS` with an empty window of message ids, followed by the replica's own
+/// part and its u32 length. That part has the ids that this replica has not written to files yet,
+/// and how far its files must reach. From feature level 3 on.
 const WITH_ID_FILES: u16 = 6;
 /// The u64 offset at which a copy was promoted, followed by a state of another version. From
 /// feature level 3 on.
@@ -156,12 +156,14 @@ pub(crate) fn decode(
     if state.is_empty() {
         return Ok((Dedup::new(window), Cursors::default(), none));
     }
+
     let (common, own) = split(state).ok_or(CodecError::Truncated)?;
     let mut reader = Reader::new(common);
     let version = reader.u16()?;
     if !(WITHOUT_CURSORS..=WITH_ID_FILES).contains(&version) {
         return Err(CodecError::Version(version));
     }
+
     let mut dedup = Dedup::decode(&mut reader, window)?;
     let mut cursors = match version {
         WITHOUT_CURSORS => Cursors::default(),
@@ -174,6 +176,7 @@ pub(crate) fn decode(
         },
         _ => none,
     };
+
     if version >= WITH_DETAILS {
         cursors.decode_details(&mut reader)?;
     }
@@ -184,6 +187,7 @@ pub(crate) fn decode(
         cursors.decode_deliveries(&mut reader)?;
     }
     reader.finish()?;
+
     if let Some(own) = own {
         let mut reader = Reader::new(own);
         dedup.window = IdWindow::decode_with_files(&mut reader, window)?;

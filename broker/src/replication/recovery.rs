@@ -56,10 +56,12 @@ pub(super) fn recover_with<M: StateMachine>(
         dir: &spec.dir,
         log: spec.log,
     };
+
     if !log_exists(storage, &spec.dir).map_err(|error| context.storage(error))? {
         let first = first_checkpoint(spec);
         create_log(storage, &spec.dir, identity, &first).map_err(|error| context.storage(error))?;
     }
+
     let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
     let mut start = ReplayStart::new(machine, identity, committed);
     let opened = match journal {
@@ -69,6 +71,7 @@ pub(super) fn recover_with<M: StateMachine>(
         None => open_observed_log(storage, &spec.dir, spec.log, committed, &mut start),
     };
     let opened = opened.map_err(|error| context.storage(error))?;
+
     if opened.recovery.identity != identity {
         let dir = spec.dir.clone();
         let found = opened.recovery.identity;
@@ -87,6 +90,7 @@ pub(super) fn recover_with<M: StateMachine>(
             "a torn write was cut off; nothing in it was acknowledged"
         );
     }
+
     restore(spec, opened, saved, start, tail_bytes_max)
 }
 
@@ -103,14 +107,12 @@ pub(super) fn restore<M: StateMachine>(
         dir: &spec.dir,
         log: spec.log,
     };
-    let writer = opened.writer;
-    let reader = opened.reader;
-    let checkpoints = opened.checkpoints;
     let files = ReplicaFiles {
-        writer,
-        reader,
-        checkpoints,
+        writer: opened.writer,
+        reader: opened.reader,
+        checkpoints: opened.checkpoints,
     };
+
     let saved = saved.unwrap_or(UNSAVED);
     let replay = Replay::new(
         &context,

@@ -87,7 +87,7 @@ pub(super) struct ReplicationCore<M: StateMachine> {
     io: Arc<IoScheduler<M>>,
     /// Memory for uncommitted proposals of all groups.
     total: Arc<Semaphore>,
-    /// The same per open group. A group is open exactly while it is here.
+    /// Memory for uncommitted proposals per open group. A group is open exactly while it is here.
     budgets: Mutex<BTreeMap<GroupId, Arc<Semaphore>>>,
     routes: Arc<Routes>,
     closing: Arc<Mutex<BTreeMap<GroupId, oneshot::Sender<()>>>>,
@@ -203,6 +203,7 @@ impl<M: StateMachine> Replication<M> {
             metrics,
         );
         io.fit_journal_into(account.total());
+
         let (ended, stopped) = watch::channel(false);
         let total = ProposalBudget::units(config.uncommitted_bytes_total_max.get());
         let routes = Arc::new(Routes::default());
@@ -217,6 +218,7 @@ impl<M: StateMachine> Replication<M> {
             tracker: environment.tracker.clone(),
         };
         let transfers = SnapshotTransfers::new(parts, &config);
+
         let core = Arc::new(ReplicationCore {
             peer_inbox: Arc::new(peer_inbox),
             transfers: Arc::clone(&transfers),
@@ -233,6 +235,7 @@ impl<M: StateMachine> Replication<M> {
             config: config.clone(),
             account: account.clone(),
         });
+
         let mut shard = Shard::new(config.clone()).throttled_by(Arc::clone(transfers.throttle()));
         shard.set_account(account);
         shard.set_routes(Arc::clone(&core.routes));
@@ -252,6 +255,7 @@ impl<M: StateMachine> Replication<M> {
                 None => ticker(Duration::ZERO, config.tick),
             },
         });
+
         let stop = core.stop.clone();
         // A shard that panics fails its volume, which ends the broker.
         let metrics = core.io.metrics();
@@ -380,6 +384,7 @@ impl<M: StateMachine> Replication<M> {
             self.0.finish_close(group, closed)
         });
         join_all(closing).await;
+
         // This pool runs work in order, so all earlier writes are done when this completes.
         let (done, written) = oneshot::channel();
         let io = Arc::clone(&self.0.io);
@@ -392,6 +397,7 @@ impl<M: StateMachine> Replication<M> {
             .storage()
             .submit(IoPool::Background, Box::new(last));
         let _ = written.await;
+
         self.0.total.close();
         self.0.stop.cancel();
         let mut stopped = self.0.stopped.clone();

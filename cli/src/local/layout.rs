@@ -250,6 +250,7 @@ impl Layout {
         let address = |address: String| Value::String(address);
         let leaf = self.identity(id);
         let file = |name: &str| text(&leaf.join(name));
+
         let mut node = entries([
             ("id", Value::Integer(id.into())),
             ("name", Value::String(name(id))),
@@ -271,6 +272,7 @@ impl Layout {
             ("cert_file", file("cert.pem")),
             ("key_file", file("key.pem")),
         ]);
+
         let mut config = entries([
             ("node", Value::Table(node)),
             ("listeners", listeners),
@@ -285,6 +287,7 @@ impl Layout {
             ),
             ("peers", self.peers()),
         ]);
+
         if keys == ConfigKeys::OfThisVersion {
             let authority = table([("dir", text(&self.authorities()))]);
             config.insert("authority".to_owned(), authority);
@@ -300,6 +303,7 @@ impl Layout {
             }
             config.insert("gateway".to_owned(), Value::Table(gateway));
         }
+
         let path = self.config(id);
         make_directory(&self.data_dir(id))?;
         fs::write(&path, config.to_string()).map_err(|error| Failure::file("write", &path, &error))

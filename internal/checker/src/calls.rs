@@ -116,7 +116,8 @@ impl CallChecker {
         for (kind, counts) in &self.kinds {
             violations.extend_from_slice(&counts.violations);
 
-            let (wait, end) = (counts.wait_max, counts.wait_max_end);
+            let wait = counts.wait_max;
+            let end = counts.wait_max_end;
             if let Some(limit) = self.promises.wait_max.filter(|limit| wait > *limit) {
                 violations.push(format!(
                     "{kind}: waited for {wait:.1?} until {end:.1?}; the limit is {limit:?}"

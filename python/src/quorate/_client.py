@@ -342,6 +342,7 @@ class Client(BaseClient):
         if self._handle is None or self._is_inherited():
             self._take_handle()
             return
+
         self._check()
         children = list(self._children)
         try:
@@ -353,6 +354,7 @@ class Client(BaseClient):
         except BaseException:
             self._release()
             raise
+
         if (handle := self._release_children()) is None:
             return
         rest = None if limit is None else limit - (time.monotonic() - began)

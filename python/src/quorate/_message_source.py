@@ -21,6 +21,7 @@ class MessageSource:
         # These are iterable, but their elements are not messages.
         if isinstance(messages, (str, bytes, bytearray, memoryview, Message, Mapping)):
             raise _arguments.wrong_type("messages", "a list or an iterator of messages", messages)
+
         self._may_pause = not isinstance(messages, (list, tuple))
         self._iterator = iter(messages)
         self._taken: deque[Encoded] = deque()

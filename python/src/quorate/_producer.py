@@ -157,9 +157,11 @@ class Producer(ClientResource):
         else:
             times = timestamp, expires_at, delay, deliver_at
             message = encode(Message(value, key, headers, id, partition, *times))
+
         self._check()
         loop = self._loop
         assert loop is not None
+
         with self._sending:
             if len(self._queue) > 1:
                 self._refuse_if_full()
@@ -169,12 +171,14 @@ class Producer(ClientResource):
                 self._enqueue(singles)
                 # Messages that are sent before the loop continues go to the library together.
                 loop.call_soon(self._submit)
+
             if (task := asyncio.current_task(loop)) is not singles.latest_task:
                 singles.latest_task = task
                 singles.callers.append((singles.count, current_caller()))
             if _telemetry.recorder is not None:
                 message, span = _telemetry.recorder.start_send(self.topic, message)
                 singles.spans[singles.count] = span
+
             future: asyncio.Future[Receipt] = loop.create_future()
             if singles.add(message, future) == MESSAGES_MAX:
                 self._submit()
@@ -254,12 +258,14 @@ class Producer(ClientResource):
         end = _abi.ANY_END
         if expect_end is not None:
             end = _arguments.integer(expect_end, "expect_end", 0, _arguments.OFFSET_MAX)
+
         self._check()
         self._refuse_if_full()
         caller = current_caller(Producer.publish_atomic.__code__)
         batch = AtomicSend(asyncio.get_running_loop(), chunk, caller, end)
         if (recorder := _telemetry.recorder) is not None:
             batch.spans.update(enumerate(recorder.start_sends(self.topic, chunk.messages)))
+
         self._enqueue(batch)
         self._submit()
         try:
@@ -521,8 +527,10 @@ class Producer(ClientResource):
                 error = _errors.last_error()
                 self._stop(lambda outcome: error.copy(outcome))
             return
+
         self._reports_have_error = False
-        topic, new = self.topic, tuple.__new__
+        topic = self.topic
+        new = tuple.__new__
         reports = memoryview(self._reports)[: count * _REPORT.size]
         results: list[Result] = [
             self._decode_report(offset, time, term, status, partition, level, outcome, flags)
@@ -532,6 +540,7 @@ class Producer(ClientResource):
                 _REPORT.iter_unpack(reports)
             )
         ]
+
         tags = reports.cast("B").cast("Q")[:: _REPORT.size // 8].tolist()
         settle = self._fail if self._reports_have_error else self._settle
         at = 0
@@ -546,6 +555,7 @@ class Producer(ClientResource):
                     end += 1
             settle(number, index, results[at:end])
             at = end
+
         if self._queue:
             self._submit()
 
@@ -583,10 +593,12 @@ class Producer(ClientResource):
         if self._handle is None or self._is_inherited():
             self._take_handle()
             return self._closed_report()
+
         # Another task may be closing it already. This one waits for the same results.
         handle = self._handle
         if asyncio.get_running_loop() is not self._loop:
             raise self._other_loop()
+
         caller = current_caller(Producer.close.__code__)
         in_flight = self.in_flight
         failed_before = self._failed

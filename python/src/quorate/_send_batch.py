@@ -83,6 +83,7 @@ class SendBatch:
                     chunk = chunk.part(0, len(chunk.values) // 2)
             packed = self._packed = Packed(chunk)
             self._packed_from = self.accepted
+
         first = self.accepted - self._packed_from
         count = packed.count - first
         if len(self.callers) > 1:

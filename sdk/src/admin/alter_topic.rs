@@ -136,6 +136,7 @@ impl AlterTopic {
             let message = format!("more than {CHANGES_MAX} changes of a topic in one request");
             return Err(Error::invalid(message));
         }
+
         let request = AlterTopicBody {
             name: valid(&self.name)?.to_text(),
             changes: Bounded::clipped(changes),
@@ -154,6 +155,7 @@ impl AlterTopic {
                 .change(op, &request, Repeat::Allowed, &lost_answer);
             changing.await?
         };
+
         let mut effects: Vec<_> = altered.effects.iter().map(Text::to_string).collect();
         let sets_limit = self.changes.iter().any(|(name, _)| match name.as_str() {
             "retention_bytes" => altered.settings.retention_bytes > 0,
@@ -181,6 +183,7 @@ impl AlterTopic {
         {
             tracing::debug!(topic = self.name, %error, "could not read the changed topic");
         }
+
         Ok(AlteredTopic {
             topic: self.name,
             changed: altered.changed,

@@ -59,6 +59,7 @@ impl ClusterStatus {
         if status.feature_level >= ZONES_LEVEL {
             status.zones = ZoneStatus::all_of(&ask.await?);
         }
+
         let notes: StatusNotes = fields.get().map_err(malformed)?.unwrap_or_default();
         let starting: StartingBrokers = fields.get().map_err(malformed)?.unwrap_or_default();
         status.balancer_paused = notes.balancer_paused;

@@ -96,6 +96,7 @@ impl Admin {
             let detail = "a browser logs in with a link: use `GatewayTokenKind::Login`";
             return Err(Error::invalid(detail));
         }
+
         let request = CreateGatewayToken {
             hash: text("the hash of a token", hash)?,
             principal: text("the principal of a token", principal)?,
@@ -104,13 +105,16 @@ impl Admin {
         };
         let mut cluster = self.cluster().await?;
         let lost_answer = lost_answer("stored");
-        let created = self.change(
-            rpc::CREATE_GATEWAY_TOKEN,
-            &request,
-            Repeat::Forbidden,
-            &lost_answer,
-        );
-        let created = created.await.map_err(if_too_old)?;
+        let created = self
+            .change(
+                rpc::CREATE_GATEWAY_TOKEN,
+                &request,
+                Repeat::Forbidden,
+                &lost_answer,
+            )
+            .await
+            .map_err(if_too_old)?;
+
         let request = FindGateway {
             epoch: created.epoch,
         };

@@ -185,6 +185,7 @@ impl Admin {
                     let consumed = all.iter().filter(|topic| topic.consumed);
                     topics.extend(consumed.map(|topic| topic.name.to_string()));
                 }
+
                 let known = groups
                     .entry(summary.name.to_string())
                     .or_insert_with_key(|name| GroupSummary {
@@ -197,6 +198,7 @@ impl Admin {
                         paused: None,
                         dead_letters: None,
                     });
+
                 // Every member is connected to every broker.
                 known.members = known.members.max(summary.members);
                 known.lag = known.lag.saturating_add(summary.lag);
@@ -286,6 +288,7 @@ impl Admin {
         for link in &survey.links {
             asking.push(self.group_at(link, name));
         }
+
         let mut found = GroupDescription::empty(name);
         let mut missing = None;
         let mut members = BTreeMap::new();
@@ -307,6 +310,7 @@ impl Admin {
             }
         }
         found.members = members.into_values().collect();
+
         let named = found.members.iter().flat_map(|member| &member.topics);
         let mut unknown: BTreeSet<&String> = named.collect();
         unknown.retain(|named| {
@@ -316,6 +320,7 @@ impl Admin {
                 .any(|topic| matches_pattern(named, topic))
         });
         found.unknown_topics = unknown.into_iter().cloned().collect();
+
         let place = |at: &GroupPartition| (at.topic.clone(), at.partition);
         found.partitions.sort_by_key(place);
         // A partition may have got another leader between two answers.
@@ -326,9 +331,10 @@ impl Admin {
     /// A group, as far as one broker knows it.
     pub(super) async fn group_at(&self, link: &Link, name: &Text<128>) -> Result<GroupDescription> {
         let mut found = GroupDescription::empty(name);
-        let name = name.clone();
-        let after = None;
-        let mut request = DescribeGroup { name, after };
+        let mut request = DescribeGroup {
+            name: name.clone(),
+            after: None,
+        };
         loop {
             let GroupWork { group, work } = if link.knows_failing_jobs {
                 let limit = self.handle.core.options.client.request_timeout;
@@ -346,6 +352,7 @@ impl Admin {
                     work: Bounded::empty(),
                 }
             };
+
             found.created = time_of(group.created_us);
             found.settings = by_name(&group.settings);
             found.members = group.members.iter().map(member).collect();
@@ -361,6 +368,7 @@ impl Admin {
                 });
                 found.partitions.push(GroupPartition { jobs, ..at.into() });
             }
+
             let Some(last) = group.partitions.last().filter(|_| group.more) else {
                 break;
             };
@@ -368,6 +376,7 @@ impl Admin {
             let partition = last.partition;
             request.after = Some(PartitionCursor { topic, partition });
         }
+
         let mut more = link.knows_failing_jobs;
         while more {
             let request = ListGroupMembers {

@@ -284,6 +284,7 @@ impl Admin {
                 ));
             }
         }
+
         let mut jobs = BTreeMap::new();
         let mut more = false;
         let mut has_unread = false;
@@ -306,6 +307,7 @@ impl Admin {
                     Error::new(ErrorCode::LEADER_UNKNOWN, message).with_help(help)
                 });
             }
+
             let mut starts = details.started_us.into_iter();
             for listed in list.jobs {
                 let appended_us = listed.place.appended_us;
@@ -320,6 +322,7 @@ impl Admin {
                 );
             }
         }
+
         // A broker that has more has sent a full page, so none of its other jobs belongs here.
         let limit = usize::from(request.limit);
         more |= jobs.len() > limit;

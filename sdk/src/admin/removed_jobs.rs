@@ -83,6 +83,7 @@ impl Admin {
                 self.ask_broker_within(CHANGE_LIMIT, leader, rpc::COUNT_REMOVED_JOBS, &request)
                     .await
             });
+
         for answer in join_all(asking).await {
             match answer {
                 Ok(part) => {

@@ -179,6 +179,7 @@ impl Core {
         let topology = Arc::new(Topology::new(events.clone()));
         let tracker = TaskTracker::new();
         let cancel = CancellationToken::new();
+
         let dialer = Dialer::new(
             options.client.clone(),
             environment,
@@ -187,6 +188,7 @@ impl Core {
             events.clone(),
             executor.clone(),
         );
+
         let opener = Handle::try_current().ok();
         let exit_warning = executor
             .is_client_thread()
@@ -199,6 +201,7 @@ impl Core {
             tracker.clone(),
             cancel.clone(),
         ));
+
         Arc::new(Self {
             renewer: Arc::new(CertificateRenewer::new(&pool, clock, &events)),
             budget: MemoryBudget::new(options.client.in_flight_bytes_max),
@@ -370,6 +373,7 @@ impl Core {
             Ok(listed) => listed.ok(),
             Err(_) => None,
         };
+
         // If the list fails, the event has no similar names.
         let listed = listed.map_or_else(Bounded::default, |list| list.topics);
         let name = topic.name.as_str();
@@ -378,6 +382,7 @@ impl Core {
             .into_iter()
             .map(str::to_owned)
             .collect();
+
         let partitions = topic.partitions.len();
         // Only a similar name suggests a mistake.
         if similar.is_empty() {

@@ -253,6 +253,7 @@ impl Assigned {
         }
         state.check_term(key, term)?;
         state.remove_if_lapsed(key, now);
+
         let same = |owned: &&mut OwnedPartition| {
             owned.progress.generation == assign.generation
                 && !owned.progress.is_ahead_of(assign, details)
@@ -279,6 +280,7 @@ impl Assigned {
             };
             state.add(broker, term, assign, topic, source);
         }
+
         state.add_suspects(key, suspects, now);
         let AssignedState {
             partitions,
@@ -301,6 +303,7 @@ impl Assigned {
                 notices.update(key, owned, now);
             }
         }
+
         state.add_work(broker);
         drop(state);
         self.signals.wake();

@@ -43,6 +43,7 @@ impl Group {
         if wait == BatchWait::ForRecords {
             ready!(self.slice.poll_proceed(cx));
         }
+
         self.assigned.signals.register(cx.waker());
         self.ack_earlier(taking, ImplicitAck::OnNext);
         if !is_single && let Some(until) = self.assigned.collect(max.max(1), wait) {
@@ -50,6 +51,7 @@ impl Group {
             self.wake_at(cx, Some(until));
             return Poll::Pending;
         }
+
         let taken = self.take_batch(cx, max, bytes_max, taking, wait);
         if !matches!(&taken, Poll::Ready(Some(Ok(records))) if !records.is_empty()) {
             self.assigned.note_empty_poll(taking);

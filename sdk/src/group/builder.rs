@@ -201,6 +201,7 @@ impl JoinGroup {
             return Err(error);
         }
         let (topics, patterns) = self.check_names()?;
+
         let core = Arc::clone(&self.handle.core);
         // A client that was opened lazily learns the brokers from its first connection.
         core.pool.any_in_time().await?;
@@ -209,11 +210,13 @@ impl JoinGroup {
             Some(member) => claim(&self.handle, &self.name, member).await?,
             None => (random_member(), ProducerEpoch::new(0)),
         };
+
         let assigned = Assigned::new(&self.handle, self.name, member, patterns, self.options);
         assigned.state.lock().guard.is_forwarding = self.is_forwarding;
         if let Some(warning) = &core.exit_warning {
             warning.add(&assigned);
         }
+
         let cancel = CancellationToken::new();
         let leave = CancellationToken::new();
         let (decided, mut decision) = watch::channel(false);
@@ -232,6 +235,7 @@ impl JoinGroup {
             decided,
             expects_all: true,
         };
+
         let tasks = TaskTracker::new();
         let streams = follow_brokers(template, tasks.clone());
         let failing = Arc::clone(&assigned);
@@ -240,6 +244,7 @@ impl JoinGroup {
         });
         let leaving = leave_with_client(Arc::clone(&assigned), cancel.clone(), tasks.clone());
         core.spawn(core.members.track_future(leaving));
+
         let group = Group {
             handle: self.handle,
             commit: assigned.options.commit,
@@ -257,6 +262,7 @@ impl JoinGroup {
             cancel: Some(cancel.drop_guard()),
             leave,
         };
+
         let limit = core.options.client.request_timeout;
         let decided = async {
             // The sender lives as long as the member's tasks, which do not end before.
@@ -268,6 +274,7 @@ impl JoinGroup {
             let message = format!("no broker accepted the member within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))
         })?;
+
         warn_of_missing_topics(&group);
         Ok(group)
     }
@@ -317,6 +324,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
     let cancel = template.cancel.clone();
     let mut known = std::collections::BTreeSet::new();
     let mut lost_leaders = assigned.lost_leaders();
+
     loop {
         for broker in core.pool.brokers() {
             if known.insert(broker.id) {
@@ -328,6 +336,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
                 core.spawn(tasks.track_future(stream.run()));
             }
         }
+
         if assigned.failure().is_some() {
             return;
         }

@@ -22,7 +22,7 @@ use crate::record::redriven::{ORIGINAL_HEADER, REDRIVE_HEADER};
 
 /// The longest `quorate-why`, in bytes.
 const REASON_BYTES_MAX: usize = 4_096;
-/// The same for a record that leaves no room for that in a message.
+/// The longest `quorate-why` of a record that leaves no room for `REASON_BYTES_MAX` in a message.
 const SHORT_REASON_BYTES: usize = 32;
 /// The brokers store 200 bytes of a parked record's reason, which have to include the note about
 /// the missing copy.
@@ -50,6 +50,7 @@ pub(crate) fn copy(record: &Record) -> Message {
             ]
             .contains(&name)
     };
+
     for (name, value) in record.headers.iter().filter(|(name, _)| is_kept(name)) {
         message = match value {
             Some(value) => message.header(name, value.clone()),
@@ -92,6 +93,7 @@ impl FailedDelivery<'_> {
         if self.generation != Generation::default() {
             place = format!("{place}\n{}", self.generation.get());
         }
+
         let message = copy(self.record);
         let values = [
             format!("{topic}/{partition}@{offset}"),

@@ -146,6 +146,7 @@ impl MemberStream {
         let _user = core.pool.register_user();
         let mut retry = Retry::new(core.options.client.reconnect_max);
         let mut lost_leaders = self.assigned.lost_leaders();
+
         loop {
             let since = core.clock.monotonic();
             lost_leaders.mark_unchanged();
@@ -158,6 +159,7 @@ impl MemberStream {
                 ended = self.connect() => ended,
             };
             self.assigned.suspend(self.broker);
+
             let error = match ended {
                 StreamEnd::Left if self.assigned.has_stepped_out(self.broker) => {
                     tokio::select! {
@@ -170,6 +172,7 @@ impl MemberStream {
                 StreamEnd::Left => return,
                 StreamEnd::Failed(error) => error,
             };
+
             // The settings matched when the member first joined, so the group was changed since.
             // The member tries once more, expecting only the settings that cannot change.
             let was_changed = error.code() == ErrorCode::ALREADY_EXISTS && *self.decided.borrow();
@@ -182,6 +185,7 @@ impl MemberStream {
                 self.decided.send_replace(true);
                 return;
             }
+
             tracing::debug!(group = self.assigned.name, broker = %self.broker, %error, "member disconnected");
             let lasted = core.clock.monotonic().saturating_sub(since);
             retry.ended(lasted > self.assigned.options.session_timeout, lasted);
@@ -252,6 +256,7 @@ impl MemberStream {
             topics: self.identity.topics.clone(),
             settings: Bounded::clipped(expected.cloned()),
         };
+
         if let Some(name) = options.member.as_ref().filter(|_| stream.knows_jobs) {
             let name = Text::clipped(name);
             stream.sender.send(&MemberName { name }).await?;
@@ -264,6 +269,7 @@ impl MemberStream {
             stream.sender.send(worker).await?;
         }
         stream.sender.send(&join).await?;
+
         self.assigned
             .connect(self.broker, stream.knows_failing_jobs, stream.rtt);
         let mut work = self.assigned.work_for(self.broker);
@@ -286,6 +292,7 @@ impl MemberStream {
             watch_at: None,
             expire_at: self.assigned.expire_handlers(),
         };
+
         let mut page = ArrivingPage::default();
         loop {
             tokio::select! {
@@ -396,6 +403,7 @@ impl MemberStream {
             .then(|| self.assigned.demand(self.broker));
         let before = std::mem::replace(&mut schedule.demand, demand);
         let mut demand = demand.filter(|demand| Some(*demand) != before);
+
         // The broker leases again as soon as it has the answers, so it gets a narrower demand
         // first.
         let is_narrower = |demand: &mut Demand| {
@@ -404,6 +412,7 @@ impl MemberStream {
             })
         };
         send_demand(stream, demand.take_if(is_narrower)).await?;
+
         // Each repetition of the last demand confirms one frame: the demand does not count its
         // records, so the broker may use their capacity again.
         let last = if demand.is_some() {
@@ -432,9 +441,11 @@ impl MemberStream {
                 stream.sender.send(&claim).await?;
             }
         }
+
         if let Some(running) = self.assigned.announcement(self.broker) {
             stream.sender.send(&running).await?;
         }
+
         // A wider demand comes last, and a Fetch carries its own.
         let Some(fetch) = self.assigned.take_fetch(self.broker, stream.knows_fetch) else {
             return send_demand(stream, demand).await;
@@ -475,12 +486,17 @@ impl MemberStream {
             Kind::ASSIGN_TERM => schedule.term = frame.decode::<AssignTerm>()?.term,
             Kind::ASSIGN => {
                 let assign: Assign = frame.decode()?;
-                let (details, suspects) =
-                    (take(&mut schedule.details), take(&mut schedule.suspects));
-                let (broker, term, backoffs) =
-                    (self.broker, schedule.term, take(&mut schedule.backoffs));
-                self.assigned
-                    .assign(broker, term, &assign, &details, &suspects, &backoffs)?;
+                let details = take(&mut schedule.details);
+                let suspects = take(&mut schedule.suspects);
+                let backoffs = take(&mut schedule.backoffs);
+                self.assigned.assign(
+                    self.broker,
+                    schedule.term,
+                    &assign,
+                    &details,
+                    &suspects,
+                    &backoffs,
+                )?;
             }
             Kind::ASSIGN_DETAILS => schedule.details.push(frame.decode()?),
             Kind::BACKOFFS => schedule.backoffs.push(frame.decode()?),
@@ -517,14 +533,13 @@ impl MemberStream {
                 // Records that no Lend frame has announced are not leased to this member.
                 if let Some((lend, began)) = schedule.lend.take() {
                     self.assigned.note_transfer(self.broker, Some(&lend), began);
-                    let (broker, name) = (self.broker, &schedule.broker_name);
                     let suspects = take(&mut schedule.suspects);
                     self.assigned.receive_leases(
-                        broker,
+                        self.broker,
                         &lend,
                         &suspects,
                         frame.body.clone(),
-                        name,
+                        &schedule.broker_name,
                     )?;
                     schedule
                         .watch_at
@@ -566,6 +581,7 @@ impl MemberStream {
             && (!self.identity.stays
                 || self.leave.is_cancelled()
                 || self.assigned.has_stepped_out(self.broker));
+
         // A dead letter may still be on its way.
         let mut work = self.assigned.work_for(self.broker);
         let finishing = async {
@@ -594,11 +610,13 @@ impl MemberStream {
                 }
             }
         };
+
         // What is not stored in time is redelivered.
         let finished = timeout(LEAVE_TIME_MAX, finishing).await;
         if let Ok(Err(error)) = &finished {
             tracing::debug!(group = self.assigned.name, %error, "could not leave the group in order");
         }
+
         stream.sender.finish();
         let closing = async { while let Ok(Some(_)) = stream.receiver.next().await {} };
         // The broker notices the end of the stream also without this.

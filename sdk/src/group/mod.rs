@@ -326,6 +326,7 @@ impl Group {
         if leave {
             self.leave.cancel();
         }
+
         // If a leader fails now, the next one assigns its partitions, and stores what was
         // acknowledged.
         let stored = self
@@ -342,6 +343,7 @@ impl Group {
                 "could not store all acknowledgements before closing; these records are delivered again"
             );
         }
+
         self.assigned.end();
         self.cancel = None;
         self.tasks.close();
@@ -352,6 +354,7 @@ impl Group {
             .executor
             .timeout(CLOSE_TIME_MAX, self.tasks.wait())
             .await;
+
         let code = match stored {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error.code(),

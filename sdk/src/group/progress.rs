@@ -446,6 +446,7 @@ impl PartitionProgress {
         else {
             return false;
         };
+
         let is_last = rules.attempts_max > 0 && attempt >= rules.attempts_max;
         let (reason, park) = match &answer {
             Answer::Done => {
@@ -464,6 +465,7 @@ impl PartitionProgress {
             ),
             Answer::Early { .. } => ("it is to be delivered later", false),
         };
+
         let delay = match &answer {
             Answer::Retry { delay, .. } => delay.unwrap_or_else(|| rules.wait(attempt)),
             Answer::Overdue if is_last => Duration::ZERO,
@@ -471,6 +473,7 @@ impl PartitionProgress {
             Answer::Early { wait } => *wait,
             Answer::Done | Answer::Reject { .. } | Answer::Requeue { .. } => Duration::ZERO,
         };
+
         self.failed.push(FailedRecord {
             offset,
             attempts: attempt - u32::from(matches!(answer, Answer::Early { .. })),
@@ -478,6 +481,7 @@ impl PartitionProgress {
             delay_ms: millis(delay),
             reason: stored_reason(reason),
         });
+
         if self.leases.is_some() {
             // The broker parks the record, or leases it again later.
             self.forget(offset, park);

@@ -347,6 +347,7 @@ impl Drop for GroupRecord {
             self.assigned.add_dropped(delivered);
             return;
         }
+
         let record = Box::new(self.record.clone());
         let is_cancelled = self.is_cancelled.as_ref();
         let reason = if has_panicked {

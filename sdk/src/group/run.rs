@@ -129,6 +129,7 @@ impl Group {
         let core = Arc::clone(&self.assigned.core);
         let mut handlers = RunningHandlers::default();
         tokio::pin!(stop);
+
         let ended = loop {
             let has_capacity = handlers.len() < parallel.max(1);
             tokio::select! {
@@ -154,7 +155,7 @@ impl Group {
                 },
             }
         };
-        // A handler that panics drops its record, which counts as a failed attempt.
+
         while handlers.len() > 0 {
             handlers.join_next().await;
         }

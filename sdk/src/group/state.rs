@@ -385,6 +385,7 @@ impl AssignedState {
         {
             self.guard.skip_first_records();
         }
+
         if !self.guard.is_passive()
             && let Some(candidate) = self.candidate(
                 delivered.partition,
@@ -398,6 +399,7 @@ impl AssignedState {
             self.send_announcements();
             return NextDelivery::Wait(Some(until));
         }
+
         self.in_flight += 1;
         self.breaker.started(now);
         self.warnings.is_loop_waiting = false;

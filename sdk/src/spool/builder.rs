@@ -139,6 +139,7 @@ impl OpenSpool {
                 "the path of the spool is empty: name a directory",
             ));
         }
+
         let options = self.options.spool;
         let owns_client = self.client.is_none();
         let client = match self.client {
@@ -148,17 +149,21 @@ impl OpenSpool {
             Some(client) => client,
             None => ClientHandle::create(self.options, self.environment.unwrap_or_default())?,
         };
+
         if client.core.executor.is_client_thread() {
             closing::wait_for(&self.directory.path).await;
         }
-        let (directory, topic) = (self.directory.clone(), self.topic.clone());
+        let directory = self.directory.clone();
+        let topic = self.topic.clone();
         let open = move || SpoolStore::open(directory, &topic, options);
         let store = self.directory.run(&client.core.executor, open).await?;
+
         if owns_client {
             client.start_tasks();
         }
         Ok(Spool::start(
-            (client, owns_client),
+            client,
+            owns_client,
             self.topic,
             store,
             options.to_this_cluster,

@@ -86,12 +86,12 @@ impl Spool {
     }
 
     pub(super) fn start(
-        client: (Arc<ClientHandle>, bool),
+        client: Arc<ClientHandle>,
+        owns_client: bool,
         topic: String,
         store: SpoolStore,
         to_this_cluster: bool,
     ) -> Self {
-        let (client, owns_client) = client;
         let shared = Arc::new(SpoolShared::new(Arc::clone(&client.core), topic, store));
         let cancel = client.core.cancel.child_token();
         let (calls, received) = mpsc::channel(CALLS_MAX);
@@ -101,6 +101,7 @@ impl Spool {
                 .ledger
                 .send_modify(|ledger| ledger.request_check(PositionCheck::Required));
         }
+
         let inherited = shared.ledger.borrow().accepted;
         let inner = SpoolHandle {
             shared: Arc::clone(&shared),
@@ -111,12 +112,14 @@ impl Spool {
             _client: Arc::clone(&client),
             _guard: cancel.clone().drop_guard(),
         };
+
         // A runtime of the program may never run the task that closes the spool.
         let listed = client
             .core
             .executor
             .is_client_thread()
             .then(|| closing::register(Arc::clone(&shared.directory.path), cancel.clone()));
+
         client.core.spawn(async move {
             let background = async {
                 tokio::select! {
@@ -132,6 +135,7 @@ impl Spool {
                 writer::accept(&shared, received, &cancel),
                 Box::pin(background)
             );
+
             let closed = shared.close_store().await;
             drop(listed);
             if let Err(error) = &closed {
@@ -454,7 +458,8 @@ impl SpoolMessages<'_> {
     /// As [`send`](Self::send), but the future does not borrow the spool. For the C library.
     #[doc(hidden)]
     pub fn into_send(self) -> impl Future<Output = Result<Range<u64>>> + Send + use<> {
-        let (spool, bodies) = (self.spool.clone(), self.bodies.finish());
+        let spool = self.spool.clone();
+        let bodies = self.bodies.finish();
         let timeout = self.full_timeout;
         let spans = self.spans;
 

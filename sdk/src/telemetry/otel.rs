@@ -87,6 +87,7 @@ impl SpanRecorder for Instruments {
             (Context::current(), builder)
         };
         let context = parent.with_span(builder.start_with_context(&self.tracer, &parent));
+
         let headers = if has_own {
             Vec::new()
         } else {

@@ -105,6 +105,7 @@ impl ConsumerGroups {
         let Ok(plain) = batch.decompressed() else {
             return;
         };
+
         let parts = &self.shared.parts;
         let topology = parts.metadata.topology();
         let payload = plain.payload();

@@ -46,11 +46,13 @@ impl ConsumerGroups {
             );
             return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
         }
+
         let led = self.led_for(viewer, wanted.topic.as_str());
         if led.iter().any(|partition| has_unsettled(partition, &group)) {
             // A queue without members reads the delivery times of new records only to count them.
             self.work_counts(&group).await;
         }
+
         // The sources by the time of their next job, and then in the order of the partitions.
         let mut heads = BTreeMap::new();
         let mut gaps = ListGaps::default();
@@ -74,6 +76,7 @@ impl ConsumerGroups {
                 heads.insert((job.listed.place.appended_us, number), (job, source));
             }
         }
+
         let mut jobs = Vec::new();
         while jobs.len() < limit
             && let Some(((_, number), (job, mut source))) = heads.pop_first()
@@ -83,6 +86,7 @@ impl ConsumerGroups {
                 heads.insert((job.listed.place.appended_us, number), (job, source));
             }
         }
+
         Ok(JobDetails {
             started_us: Bounded::clipped(jobs.iter().map(|job| job.started_us)),
             list: JobList {
@@ -196,6 +200,7 @@ impl JobSource<'_> {
                 self.read(job.offset).await?;
                 continue;
             }
+
             let first = self.look_up().await?;
             if first.is_loading {
                 gaps.loading.get_or_insert_with(|| self.at());
@@ -203,6 +208,7 @@ impl JobSource<'_> {
             if first.has_unread {
                 gaps.unread.get_or_insert_with(|| self.at());
             }
+
             let Some(last) = first.jobs.last() else {
                 break;
             };
@@ -237,6 +243,7 @@ impl JobSource<'_> {
         let records = records(&payload, batch.record_count(), batch.base_timestamp_us());
         let offsets = (batch.base_offset().get()..).map(Offset::new);
         let mut records = offsets.zip(records.map_while(Result::ok));
+
         let count = self
             .unread
             .partition_point(|job| job.offset < batch.next_offset());

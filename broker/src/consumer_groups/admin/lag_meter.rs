@@ -89,6 +89,7 @@ impl LagMeter {
         let mut led = parts.partitions.led();
         led.retain(|partition| partition.cursors().read().groups().next().is_some());
         let counts = groups.count_work(&led, &by_id).await;
+
         let mut gauges = BTreeMap::<(&str, &str), GroupFigures>::new();
         let mut conditions = Vec::new();
         let mut oldest = BTreeMap::new();
@@ -103,8 +104,10 @@ impl LagMeter {
                 let Some(group) = by_id.get(&id) else {
                     continue;
                 };
-                let counts = counts.get(&id);
-                let counts = counts.and_then(|counts| counts.get(&(spec.topic, spec.partition)));
+
+                let counts = counts
+                    .get(&id)
+                    .and_then(|counts| counts.get(&(spec.topic, spec.partition)));
                 let (_, end) = range(partition);
                 let open = OpenRecords::new(position.next, end, position.lag, counts);
                 let key = (spec.group, id);
@@ -121,6 +124,7 @@ impl LagMeter {
                     Duration::from_micros(parts.clock.now_micros().saturating_sub(due))
                 });
                 oldest.extend(record.map(|record| (key, record)));
+
                 let pair = (group.name.as_str(), spec.name.as_str());
                 let condition = GroupCondition {
                     is_paused: groups.active_pause(id).is_some(),
@@ -138,9 +142,11 @@ impl LagMeter {
                     delayed: open.delayed,
                 });
             }
+
             // A partition with more groups than the read budget must not starve the others.
             unread = unread.or_else(|| (reads.skipped > 0).then_some(number.max(1)));
         }
+
         self.oldest = oldest;
         self.first = unread.map_or(0, |number| (self.first + number) % led.len().max(1));
         groups.count_members(&mut gauges).await;
@@ -151,6 +157,7 @@ impl LagMeter {
             has_topic && topology.consumer_group(group).is_some()
         });
         parts.metrics.group_meters().replace_conditions(&conditions);
+
         if reads.unknown > 0 {
             tracing::info!(
                 positions = reads.unknown,

@@ -44,6 +44,7 @@ impl ConsumerGroups {
         let mut read_time = READ_TIME_MAX;
         let mut expiry_time = READ_TIME_MAX;
         let clock = &self.shared.parts.clock;
+
         for (partition, start) in starts {
             let mut delays = SkippedDelays::default();
             if kind == MoveKind::Reset && is_queue(group) {
@@ -56,12 +57,14 @@ impl ConsumerGroups {
                 delays = count_delays(count, read_time, read).await;
                 read_time = read_time.saturating_sub(clock.monotonic().saturating_sub(began));
             }
+
             let repeated = plan(&partition, group, kind, start).await?.repeated;
             let began = clock.monotonic();
             let read = |from| read_expiries(&partition, from);
             let upper_bounds =
                 partition.is_compacted() || may_expire(repeated, expiry_time, read).await;
             expiry_time = expiry_time.saturating_sub(clock.monotonic().saturating_sub(began));
+
             // Members may have settled records during those reads.
             let plan = plan(&partition, group, kind, start).await?;
             let known = position(&partition, group);
@@ -69,12 +72,14 @@ impl ConsumerGroups {
                 upper_bounds,
                 ..plan.counts(delays)
             };
+
             // A write makes the members start over, and gives the group a position.
             let is_needed = kind == MoveKind::Reset || counts.repeated > 0;
             if is_needed && !wanted.dry_run {
                 self.move_position(group, &partition, self.in_order_of(group, plan.change))
                     .await?;
             }
+
             let position = MovedPosition {
                 topic: partition.spec().name.to_text(),
                 partition: partition.spec().partition,

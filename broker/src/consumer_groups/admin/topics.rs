@@ -130,6 +130,7 @@ impl ConsumerGroups {
         else {
             return true;
         };
+
         let led: Vec<_> = topic
             .partitions
             .iter()

@@ -41,6 +41,7 @@ impl SettledRecords {
         if changes.iter().any(is_reset) || (parked == 0 && !changes.iter().any(settles)) {
             return None;
         }
+
         let range = range(partition);
         let before = position(partition, group, range)?;
         Some(Self {

@@ -111,6 +111,7 @@ impl WorkQueue {
         if !member.joining.topics.match_topic(&partition.topic) {
             return false;
         }
+
         let Some(leases) = partition.members.get(&id).filter(|leases| leases.stored) else {
             if partition.add_member(id, member.joining.session) {
                 self.changed.insert(key);
@@ -126,6 +127,7 @@ impl WorkQueue {
         let Some(assigned) = leases.assigned.filter(|_| leases.has_claimed) else {
             return false;
         };
+
         let limits = LeaseLimits {
             capacity: load.capacity(),
             share: (partition.shared() / shares).max(1),
@@ -145,6 +147,7 @@ impl WorkQueue {
             }
             return false;
         };
+
         let failed = partition.lease_to_member(id, &records);
         partition.note_start(now, &records);
         if !partition.changes.is_empty() {
@@ -153,6 +156,7 @@ impl WorkQueue {
         self.last_lease += 1;
         partition.last_lease = self.last_lease;
         load.add_lease(self.last_lease, key, records.len(), alone);
+
         self.actions.push(Action::Lease(Lease {
             stream,
             assignment: assigned.number,
@@ -166,6 +170,7 @@ impl WorkQueue {
             failed,
             bytes_max: load.bytes_left(),
         }));
+
         if !partition.has_work(now) {
             self.ready.remove(&key);
             self.changed.insert(key);

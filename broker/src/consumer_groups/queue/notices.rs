@@ -72,6 +72,7 @@ impl WorkQueue {
                 failed: ReceiptsFailed { records },
             });
         }
+
         for _ in 0..passed.len().max(gone.len()).max(extended.len()) {
             let answered = LoansAnswered {
                 assignment: assigned.number,

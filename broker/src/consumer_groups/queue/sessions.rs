@@ -80,6 +80,7 @@ impl WorkQueue {
                 [only] => Some(*only),
                 _ => crash.running,
             };
+
             for (key, partition) in &mut self.partitions {
                 if crash.ends_leases {
                     for offset in partition.attached_to(id) {

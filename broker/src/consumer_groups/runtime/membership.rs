@@ -67,6 +67,7 @@ impl ConsumerGroups {
         }
         let topics = TopicPatterns::new(join.topics.iter().map(|topic| topic.as_str()))
             .map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
+
         let metadata = &self.shared.parts.metadata;
         let group = metadata
             .consumer_group(params.group.as_str(), &join.settings, principal)
@@ -75,6 +76,7 @@ impl ConsumerGroups {
             self.refuse_compacted(&topics)?;
         }
         self.refuse_full_partitions(&group, &topics)?;
+
         let profile = MemberProfile {
             principal: principal.clone(),
             topics: topics.clone(),
@@ -95,6 +97,7 @@ impl ConsumerGroups {
             resumes: client.resumes,
             process: client.process,
         });
+
         let (answer, joined) = oneshot::channel();
         let inputs = self
             .send(

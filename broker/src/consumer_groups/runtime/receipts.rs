@@ -101,6 +101,7 @@ impl ConsumerGroups {
                 .get(group.id)
                 .map(GroupCursor::generation)
         });
+
         let wanted = ReceiptAnswers {
             answers: wanted.answers,
             held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
@@ -116,6 +117,7 @@ impl ConsumerGroups {
                 DeadLetterWriter::Caller
             },
         };
+
         let unused = self.take_receipts(wanted).await?;
         let leases = LeasesAnswered {
             settled: settled(unused.as_ref()),

@@ -69,6 +69,7 @@ impl ConsumerGroups {
                 .get(group.id)
                 .map_or(0, |cursor| unfinished_below(cursor, offset, end))
         };
+
         let removed = below(start);
         if removed == 0 {
             return false;

@@ -81,6 +81,7 @@ impl State {
                     );
                     return Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail));
                 }
+
                 self.last_consumer_group += 1;
                 let group = Arc::new(ConsumerGroup {
                     id: ConsumerGroupId::new(self.last_consumer_group),

@@ -29,7 +29,7 @@ const SETTINGS_MAX: usize = 16;
 pub(crate) type ConsumerGroups = BTreeMap<String, Arc<ConsumerGroup>>;
 /// When each group was last used, in microseconds since the Unix epoch.
 pub(crate) type LastUses = BTreeMap<ConsumerGroupId, u64>;
-/// The same, as the topology holds them.
+/// The consumer groups by name, as the topology holds them.
 type SharedGroups = SharedMap<String, Arc<ConsumerGroup>>;
 
 /// A consumer group.

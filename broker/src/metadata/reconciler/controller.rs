@@ -160,6 +160,7 @@ impl Reconciler {
             || (has_alarm(AlarmKind::DiskSlow) && !has_alarm(AlarmKind::MetadataBehind));
         let unfit = self.context.local_status.borrow().is_unfit_to_lead()
             || self.context.own_state.waits_for_disk();
+
         if unfit || !current || own.is_some_and(|own| own.draining || own.leaving) {
             self.context.transfer_leaderships().await;
         } else if self.context.registry.phase() != BrokerPhase::Serving {
@@ -173,6 +174,7 @@ impl Reconciler {
             let moving = self.pending_moves.keys().copied().collect();
             self.context.transfer_to(&[steady_leaders], &moving).await;
         }
+
         self.context.repair(&mut self.repairs).await;
         let catch_up = self.inspect_led_groups(&topology).await;
         self.advance_moves(&catch_up, true).await;
@@ -265,11 +267,13 @@ impl Reconciler {
         let mut done = Vec::new();
         let topology = self.context.topology();
         let damaged = self.context.liveness.damaged_replicas();
+
         for (partition, seen) in inspected {
             let group = partition.spec().group;
             let Some(pending_move) = self.pending_moves.get(&group) else {
                 continue;
             };
+
             let mut target = TargetMembers {
                 voters: pending_move.to.clone(),
                 learners: Vec::new(),
@@ -281,6 +285,7 @@ impl Reconciler {
             let order =
                 |id: &ReplicaId| (leaders.is_catching_up(partition, *id), last.contains(id));
             target.voters.sort_by_key(order);
+
             let own = partition.spec().replica;
             let returned = self.returned.get(&own).copied().unwrap_or(0);
             let is_damaged = |id: &ReplicaId| {
@@ -303,6 +308,7 @@ impl Reconciler {
                 membership: &seen.membership,
                 caught_up: &self.replicas_ready(pending_move.partition, seen),
             };
+
             let step = next_step(&target, &view);
             check_step(&step, &target, &view);
             match step {
@@ -317,6 +323,7 @@ impl Reconciler {
                 Step::Done => done.push((partition, seen, pending_move.clone())),
             }
         }
+
         let checks = changes.iter().map(|(_, step, pending_move)| {
             self.context.are_copies_intact(pending_move.partition, step)
         });
@@ -325,12 +332,14 @@ impl Reconciler {
         if !changes.is_empty() && !self.context.confirm_plans().await {
             return false;
         }
+
         // Confirming has updated the metadata, in which a move may be cancelled by now.
         changes.retain(|(_, _, pending_move)| self.context.is_planned(pending_move));
         let changes = changes
             .into_iter()
             .map(|(partition, step, _)| change(&self.context.registry, partition, step));
         let mut succeeded = !join_all(changes).await.contains(&false);
+
         for (led, seen, PendingMove { partition, to }) in done {
             if !self.context.confirm_done(led, seen).await {
                 succeeded = false;

@@ -73,8 +73,8 @@ impl ReconcilerContext {
         self.transfer_to(&ANY_ELIGIBLE, &BTreeSet::new()).await
     }
 
-    /// The same to these brokers only, the earlier ones first, and without the partitions in
-    /// `kept`.
+    /// Transfers leaderships to these brokers only, the earlier ones first, and without the
+    /// partitions in `kept`.
     pub(super) async fn transfer_to(
         &self,
         candidates: &[Candidates],
@@ -205,6 +205,7 @@ impl ReconcilerContext {
             let Some(next) = next else {
                 return;
             };
+
             tried.insert(next);
             group.transfer(next);
             let transferred = async {

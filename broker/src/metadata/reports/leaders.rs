@@ -424,10 +424,12 @@ impl ReportTable {
                 .retain(|_, led| led.broker != from || led.list >= oldest);
             changed = before != self.led.len();
         }
+
         let list = *list;
         for report in status.led.iter() {
             changed |= self.note(from, list, report.clone());
         }
+
         if !status.catching_up {
             self.starting.remove(&from);
         }
@@ -437,6 +439,7 @@ impl ReportTable {
         {
             facts.identity_rules = None;
         }
+
         self.brokers.insert(
             from,
             BrokerReport {

@@ -143,6 +143,7 @@ impl StatusReporter {
             let Some(woken) = stop.run_until_cancelled(next).await else {
                 return;
             };
+
             if woken.is_ok() {
                 let mut changed = self.take_changes();
                 for _ in 0..=FOLLOW_UPS_MAX {
@@ -160,6 +161,7 @@ impl StatusReporter {
                     }
                 }
             }
+
             if woken.is_err() || self.clock.monotonic() >= due {
                 self.report(true).await;
                 due = self.clock.monotonic() + INTERVAL;

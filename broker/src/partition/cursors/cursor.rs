@@ -418,6 +418,7 @@ impl GroupCursor {
         self.deliveries
             .extract_if(start..end, |_, _| true)
             .for_each(drop);
+
         if start > self.reach {
             self.open.insert(self.reach, start);
         }
@@ -438,6 +439,7 @@ impl GroupCursor {
         if offset < self.reach && !self.open.contains(offset) {
             return;
         }
+
         if self.failed.len() < FAILED_MAX || self.failed.contains_key(&offset) {
             let known = self.failed.entry(offset).or_default();
             known.attempts = failure.attempts.max(known.attempts);

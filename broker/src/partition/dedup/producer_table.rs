@@ -23,7 +23,7 @@ const PRODUCERS_MAX: usize = 10_000;
 const IDLE_SECONDS_MAX: u64 = 7 * 24 * 3_600;
 /// So many producers that wrote last are not packed, and keep their receipts.
 const NEWEST_MAX: usize = 32;
-/// The others lose their receipts after this much log time without a batch.
+/// A packed producer loses its receipts after this much log time without a batch.
 const RECEIPT_SECONDS_MAX: u64 = 3_600;
 
 /// Producers in the order of their last batches.

@@ -45,13 +45,13 @@ struct InFlight {
 /// The producers of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    /// The same on all replicas.
+    /// The producers of the applied batches, equal on all replicas.
     pub(super) applied: ProducerTable,
     /// Batches that are appended but not applied; on a leader only.
     in_flight: HashMap<ProducerId, VecDeque<InFlight>>,
     /// The same batches in the order of the log.
     order: VecDeque<(LogIndex, ProducerId)>,
-    /// The same on all replicas. Sessions read it too.
+    /// The positions of spools, equal on all replicas. Sessions read them too.
     pub(super) spools: Arc<RwLock<Spools>>,
 }
 
@@ -82,6 +82,7 @@ impl Producers {
             (None, Some(producer)) => Some((producer.epoch, producer.next)),
             (None, None) => None,
         };
+
         let first = Sequence::new(0);
         let Some((epoch, next)) = head else {
             return if fingerprint.base_sequence == first {
@@ -93,6 +94,7 @@ impl Producers {
         if fingerprint.epoch < epoch {
             return SequenceVerdict::Fenced { current: epoch };
         }
+
         let expected = if fingerprint.epoch > epoch {
             first
         } else {
@@ -159,6 +161,7 @@ impl Producers {
             self.order.pop_front();
             self.release(producer, VecDeque::pop_front);
         }
+
         if fingerprint.producer.spool_owner().is_some() {
             let mut spools = self.spools.write();
             let before = spools.find(fingerprint.producer).position;
@@ -198,6 +201,7 @@ fn resent(
         .flatten()
         .filter(|batch| batch.fingerprint.epoch == fingerprint.epoch);
     let applied = applied.filter(|producer| producer.epoch == fingerprint.epoch);
+
     let mut oldest = None;
     for batch in applied.into_iter().flat_map(|producer| &producer.receipts) {
         oldest = oldest.or(Some(batch.base_sequence));
@@ -212,6 +216,7 @@ fn resent(
     }
     // Without receipts, the next sequence still shows which batches are in the log.
     oldest = oldest.or_else(|| applied.map(|producer| producer.next));
+
     for InFlight {
         index,
         fingerprint: first,
@@ -227,6 +232,7 @@ fn resent(
             };
         }
     }
+
     let before_all = oldest.is_some_and(|oldest| fingerprint.next_sequence() <= oldest);
     if before_all {
         SequenceVerdict::DuplicateForgotten

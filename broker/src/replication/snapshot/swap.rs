@@ -59,6 +59,7 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
         let halt = Halt::Broken("the volume has failed".into());
         return Err(SwapFailure::Replica(halt));
     }
+
     let swapped = match io.save(spec.replica, before_swap) {
         // The replica is closed, so an open that fails from here on would halt it.
         Ok(()) => waiting_for_descriptors(|| swap(transfer, arrived))?,
@@ -67,6 +68,7 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
         Err(WriteError::Temporary { .. }) => None,
         Err(error) => return Err(SwapFailure::Volume(Poison::of_write(&error))),
     };
+
     let is_swapped = swapped.is_some();
     let (opened, hard) = if let Some(opened) = swapped {
         let commit = arrived.last_index();
@@ -81,6 +83,7 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
             waiting_for_descriptors(|| reopen_log(storage, &spec.dir, spec.log, &transfer.reader));
         (opened.map_err(of_open)?, io.saved(spec.replica))
     };
+
     let start = ReplayStart::new(machine, spec.identity(), LogIndex::ZERO);
     let restored = waiting_for_descriptors(|| restore(spec, opened, hard, start, tail_bytes_max));
     let (recovered, files) =

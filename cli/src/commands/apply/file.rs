@@ -61,6 +61,7 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
     if tables.rule.is_none() && lists.iter().all(|(_, list)| list.is_none()) {
         return Err("  it is empty; to describe nothing, write `topic = []`".to_owned());
     }
+
     let line_ends: Vec<_> = text.match_indices('\n').map(|(offset, _)| offset).collect();
     let line = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
     let mut problems = FileProblems::new();
@@ -83,6 +84,7 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
         }
     }
     let rules = tables.rule.map(|rules| parse_rules(rules, &mut problems));
+
     if problems.is_empty() {
         return Ok(DefinitionsFile {
             definitions,
@@ -90,6 +92,7 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
             warnings,
         });
     }
+
     problems.sort();
     let lines = problems
         .iter()
@@ -113,6 +116,7 @@ fn parse_table(
         ));
         return None;
     };
+
     if kind.is_quota() && name.starts_with(TOPIC_QUOTA_PREFIX) {
         kind = DefinitionKind::TopicQuota;
     }
@@ -121,6 +125,7 @@ fn parse_table(
         name,
         settings: SettingTexts::new(),
     };
+
     for (setting, value) in table {
         let offset = value.span().start;
         let value = value.into_inner();
@@ -143,6 +148,7 @@ fn parse_table(
             Err(problem) => problems.push((offset, format!("{definition}: {setting}: {problem}"))),
         }
     }
+
     let checked = if kind.is_quota() {
         quotas::check(&definition)
     } else {

@@ -62,6 +62,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
                 .with_help("--dry-run shows what the file would change"),
         );
     }
+
     let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     for (message, help) in &file.warnings {
@@ -75,12 +76,14 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             Err(failure) if arguments.check => return Err(failure.without_answer()),
             plan => plan?,
         };
+
         if !output.is_json() {
             // A closed pipe must not look like success here.
             report::print_text(&plan, output).map_err(|failure| {
                 Failure::local(format!("nothing was changed: {}", failure.message()))
             })?;
         }
+
         let mut execution = PlanExecution {
             plan: &plan,
             status: output.status(),
@@ -126,6 +129,7 @@ async fn apply(
     if !arguments.yes {
         ask_for_consent(plan, !weaker.is_empty(), output)?;
     }
+
     let mode = ChangeMode {
         dry_run: false,
         trial: arguments.trial,
@@ -134,6 +138,7 @@ async fn apply(
         .with_client(async |client| Box::pin(execution.run(client, mode)).await)
         .await;
     execution.status.finish_and_clear();
+
     if let Err(failure) = result {
         output.failure(&failure);
         let message = format!(
@@ -148,6 +153,7 @@ async fn apply(
             failure.exit()
         }));
     }
+
     output.note(format_args!("{changes} made, {unchanged} unchanged"));
     if plan.rules.is_some() {
         mode.note_to(output);

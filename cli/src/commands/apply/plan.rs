@@ -163,6 +163,7 @@ impl<'a> ChangeChecker<'a> {
             }
             _ => self.listed(wanted),
         };
+
         let Some(mut change) = DefinitionChange::between(wanted, present) else {
             return Ok(None);
         };

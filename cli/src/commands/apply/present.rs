@@ -62,6 +62,7 @@ pub(crate) async fn group(
         Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => return Ok(None),
         stored => stored?,
     };
+
     // A broker leaves out some settings that have their default.
     let mut all = GroupSettings::default();
     for (setting, value) in &stored {
@@ -72,6 +73,7 @@ pub(crate) async fn group(
             .with_help("use the version of quorate that the brokers run")
         })?;
     }
+
     let settings = GroupSettings::NAMES.map(|name| (name.to_owned(), group_value(&all, name)));
     let mut settings = settings.into();
     group_topics::add(&mut settings, topics.iter().map(String::as_str));

@@ -236,6 +236,7 @@ async fn restore(
         )
         .into());
     }
+
     let mut read_only = arguments.read_only;
     if !arguments.dry_run {
         let progress = CopyProgress::default();
@@ -254,6 +255,7 @@ async fn restore(
             });
             Failure::from(error)
         })?;
+
         if !read_only && !accepts_retention(&plan.expiring(&target).await?, arguments.yes, output)?
         {
             plan.lacks.push("the topics were not promoted".to_owned());
@@ -263,6 +265,7 @@ async fn restore(
             plan.promote(&target).await?;
         }
     }
+
     let restored = RestoreOutput {
         topics: plan
             .topics
@@ -283,6 +286,7 @@ async fn restore(
             "to keep the result ids, restore the topic under its own name",
         );
     }
+
     if output.is_json() {
         output.object(&restored)?;
     } else {

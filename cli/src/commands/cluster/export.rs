@@ -40,12 +40,14 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     let groups: Vec<_> = groups.buffered(present::REQUESTS_MAX).try_collect().await?;
     definitions.extend(groups.into_iter().flatten());
     definitions.extend(quotas::present(&admin).await?);
+
     let rules = if arguments.rules {
         Some(sorted_rules(&admin).await?)
     } else {
         None
     };
     let is_partial = is_administrator && warn_of_hidden_topics(&admin, output).await?;
+
     let text = file::text_of(&definitions, rules.as_deref())?;
     if output.is_json() {
         let Ok(tables) = text.parse::<toml::Table>() else {

@@ -91,6 +91,7 @@ impl StatusReport {
         // The column comes last, so that the others have the same positions in every cluster.
         let has_zones = !self.cluster.zones.is_empty();
         head.extend(has_zones.then_some("ZONE"));
+
         let rows = self.cluster.status.brokers.iter().map(|zoned| {
             let broker = &zoned.status;
             let known = |text| encoding::if_known(broker.is_known(), text);

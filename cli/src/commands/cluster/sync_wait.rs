@@ -113,6 +113,7 @@ pub(super) async fn obstacles(client: &Client, status: &ClusterStatus) -> Vec<St
         };
         found.push(format!("{} {state}", broker.name));
     }
+
     if status.metadata.leader.is_none() {
         found.push("the metadata has no leader".to_owned());
     }

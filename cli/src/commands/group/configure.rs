@@ -103,6 +103,7 @@ async fn configure(
             }
             return show_plan(&arguments.name, &effects, output);
         }
+
         let question = format!("set release for group {}?", arguments.name);
         output.confirm_effects(&effects, &question, arguments.yes)?;
         show(change, &request.await?, output)

@@ -51,12 +51,14 @@ fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
     for (name, value) in &group.settings {
         output.line(format_args!("  {name:<18} {value}"))?;
     }
+
     let mut names = BTreeMap::new();
     for details in &group.members {
         let id = &details.member.id;
         output.line(format_args!("  member {id}  {}", process(details)))?;
         names.extend(details.name.as_ref().map(|name| (id, name)));
     }
+
     let mut head = vec![
         "PARTITION",
         "COMMITTED",

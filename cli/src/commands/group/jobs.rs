@@ -42,11 +42,13 @@ fn listed_state() -> impl TypedValueParser<Value = JobState> {
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
+
     let mut query = JobQuery::default();
     query.topic.clone_from(&arguments.topic);
     query.states.clone_from(&arguments.state);
     query.after.clone_from(&arguments.after);
     query.limit = arguments.limit;
+
     runtime::run(settings.with_client(async |client| {
         let page = client.admin().jobs(&arguments.name, &query).await?;
         let view = JobsView::new(&arguments.name, &page);

@@ -51,6 +51,7 @@ async fn redrive(
             (false, true) => admin.count_aside(name, topic).await?,
             (false, false) => admin.redrive_group(name, topic).await?,
         };
+
         match admin.dead_letter_topic(name).await {
             Ok(Some(topic)) => output.remark(
                 &format!("this does not move the dead letters in {topic}"),
@@ -76,6 +77,7 @@ async fn redrive(
         output.object(&RedriveView::new(name, arguments.dry_run, records))?;
         return Ok(Exit::Done);
     }
+
     let (what, done) = if arguments.dead_letters {
         ("dead letter", "moved back")
     } else {

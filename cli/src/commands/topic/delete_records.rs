@@ -39,7 +39,8 @@ async fn ask_and_delete(
     settings: &Settings,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let (name, options) = (&arguments.name, &arguments.options);
+    let name = &arguments.name;
+    let options = &arguments.options;
     if !options.yes && !options.dry_run {
         let (planned, effects) = delete(arguments, true, settings).await?;
         output.warn_of_deletions(&effects);
@@ -49,6 +50,7 @@ async fn ask_and_delete(
             return Err(Failure::silent(Exit::Failed));
         }
     }
+
     let (deleted, effects) = delete(arguments, options.dry_run, settings).await?;
     if output.is_json() {
         output.object(&if options.dry_run {
@@ -58,6 +60,7 @@ async fn ask_and_delete(
         })?;
         return Ok(Exit::Done);
     }
+
     let rows = deleted.iter().map(|range| {
         vec![
             format!("{name}/{}", range.partition),

@@ -106,11 +106,13 @@ async fn set(
     settings: &Settings,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let (name, options) = (&arguments.name, &arguments.options);
+    let name = &arguments.name;
+    let options = &arguments.options;
     if options.dry_run {
         let altered = alter(name, changes, true, settings).await?;
         return show(&altered, changes, "would change", output);
     }
+
     let mut lost_jobs = Vec::new();
     if !options.yes {
         let planned = alter(name, changes, true, settings).await?;

@@ -27,6 +27,7 @@ pub(super) async fn follow(
     let calls = topic.calls.register("quic_subscriber");
     let mut random = Random::new(seed);
     let mut position = None;
+
     while !topic.is_stopped() {
         let subscribe = topic.client.subscribe(&topic.name);
         let subscribe = match position.take() {
@@ -34,6 +35,7 @@ pub(super) async fn follow(
             None => subscribe.from(Start::Earliest),
         };
         let mut subscription = retry_call(&calls, subscribe).await?;
+
         let mut stay = match name {
             RECONNECTING_SUBSCRIBER => random.below(STAY_RECORDS) + 1,
             _ => u64::MAX,

@@ -132,6 +132,7 @@ impl Handlings {
         // work queue.
         let mut checker = GroupChecker::new(GroupPromises::default());
         let mut violations = Vec::new();
+
         for (id, all) in &self.records {
             counts.handled += 1;
             let mut all = all.clone();
@@ -142,6 +143,7 @@ impl Handlings {
                 for (_, acked) in stored_acks.extract_if(.., |(time, _)| *time < handling.time) {
                     violations.extend(checker.confirm(acked));
                 }
+
                 let member = Arc::from(format!("member {}", handling.member));
                 let record = MemberRecord::new(&member, *id);
                 let violation = checker.deliver(record, handling.time, handling);
@@ -155,6 +157,7 @@ impl Handlings {
                     (None, Some(first)) => self.count_repeat(&first, counts),
                     (None, None) => {}
                 }
+
                 // The member's process may have been paused since it handled the record.
                 let acked = checker.acknowledge(record, false);
                 if let Some((time, true)) = handling.answer {
@@ -162,6 +165,7 @@ impl Handlings {
                 }
             }
         }
+
         for (partition, (start, end)) in kept {
             violations.extend(checker.check_end(*partition, *start..*end, 0, |_| false));
         }

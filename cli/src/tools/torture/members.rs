@@ -110,6 +110,7 @@ impl TestGroup {
                 member = self.start(&topic)?;
             }
         }
+
         tokio::select! {
             _ = topic.stop.wait_for(|stop| *stop) => {}
             () = self.read(&mut member) => return Err(failed("exited unexpectedly")),

@@ -97,11 +97,14 @@ async fn test(
         gateways: true,
     };
     let mut layout = Layout::prepare(None, options)?;
-    let other = arguments.other_version.clone();
-    let other = other.map(|program| OtherVersion::new(program, &layout));
+    let other = arguments
+        .other_version
+        .clone()
+        .map(|program| OtherVersion::new(program, &layout));
     if arguments.first_program().is_some() {
         layout.write_configs(ConfigKeys::OfEveryVersion)?;
     }
+
     let mut summary = Summary::new(arguments.brokers, seed);
     let (result, cuts) = {
         let gateways = Gateways::new(&layout)?;
@@ -113,12 +116,14 @@ async fn test(
             power.unmount().await?;
             return layout.remove_if_temporary().and(Err(failure));
         }
+
         let load = ValueSizes::MIXED.bytes_per_second(arguments.rate);
         let plan = FaultPlan::new(seed, arguments.brokers, load);
         let steps = StepReporter::of_progress(&invocation.output);
         let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed, gateways);
         runner.other = other;
         runner.power = power;
+
         let result = tokio::select! {
             result = run_rounds(&mut runner, &layout, &mut summary) => result,
             () = stop.requested() => Err(Failure::silent(Exit::Interrupted)),
@@ -127,16 +132,19 @@ async fn test(
                 Err(Failure::silent(Exit::Done))
             }
         };
+
         summary.add_faults(&runner.fault_counts, runner.steps.elapsed());
         summary.add_jobs(runner.job_verdicts.drain(..));
         summary.add_calls(&runner.calls.checker(), result.is_ok());
         summary.slow_links = runner.slow_links;
+
         local::kill(&mut runner.injector.brokers).await?;
         if let Some(power) = &mut runner.power {
             power.unmount().await?;
         }
         (result, runner.power.map(|power| power.counts))
     };
+
     match result {
         Err(failure) if failure.is_silent() => {
             return layout.remove_if_temporary().and(Err(failure));
@@ -147,6 +155,7 @@ async fn test(
     if let Some(cuts) = cuts {
         summary.add_cuts(cuts);
     }
+
     if arguments.keep || !summary.ok {
         layout.keep();
         let findings = layout.root().join(FINDINGS);
@@ -155,6 +164,7 @@ async fn test(
         summary.data = Some(layout.root().display().to_string());
     }
     layout.remove_if_temporary()?;
+
     summary.print(&invocation.output)?;
     Ok(if summary.ok { Exit::Done } else { Exit::Failed })
 }
@@ -195,6 +205,7 @@ async fn run_rounds(
         runner.seed
     );
     runner.steps.step("start", &text)?;
+
     let client = layout.connect().await?;
     if runner.other.is_some() {
         // Between two rounds a cluster without topics would raise its feature level, and no broker
@@ -206,12 +217,14 @@ async fn run_rounds(
             .run_control(&mut runner.injector, &runner.steps, &client)
             .await?;
     }
+
     let total = runner.arguments.time;
     let longest = match runner.other {
         Some(_) => ROUND_MAX.min(total / VersionPart::COUNT),
         None => ROUND_MAX,
     };
-    let (mut left, mut number) = (total, 0);
+    let mut left = total;
+    let mut number = 0;
     while !left.is_zero() && summary.ok {
         number += 1;
         let time = left.min(longest);
@@ -219,6 +232,7 @@ async fn run_rounds(
         runner.begin_part(&client, part).await?;
         left -= time;
         summary.add(&Box::pin(runner.run(&client, layout, number, time)).await?);
+
         let violations = std::mem::take(&mut runner.group_violations);
         summary.compressed_batches = client.stats().batches_compressed;
         summary.balancer_rounds = runner.balancer_rounds;

@@ -155,6 +155,7 @@ impl<'a> RoundRunner<'a> {
         let Some(broker) = self.injector.change_program(program).await? else {
             return Ok(false);
         };
+
         let version = if program.is_some() {
             "the other"
         } else {
@@ -359,6 +360,7 @@ impl<'a> RoundRunner<'a> {
             if let Some(moving) = &mut self.moving {
                 moving.unbalance().await;
             }
+
             let all_down = match &mut self.power {
                 Some(power) => {
                     power
@@ -370,9 +372,11 @@ impl<'a> RoundRunner<'a> {
             if let Some((group, all_down)) = clients.group.as_ref().zip(all_down) {
                 group.note_outage(all_down);
             }
+
             self.injector.check()?;
             clients.check()?;
         }
+
         while self.change_version().await? {}
         if let Some(moving) = self.moving.take() {
             self.balancer_rounds = moving.finish().await?;
@@ -462,6 +466,7 @@ impl<'a> RoundRunner<'a> {
             SOCKET_SUBSCRIBER,
         ];
         let behind = |name: &&str| history.delivered(name) < records;
+
         while names.iter().chain(&other).any(behind) && clock::since(begin) < CATCH_UP_TIME {
             polls.tick().await;
         }

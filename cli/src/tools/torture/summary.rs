@@ -249,6 +249,7 @@ impl Summary {
         if output.is_json() {
             return output.object(self);
         }
+
         let faults = self
             .faults
             .iter()
@@ -260,6 +261,7 @@ impl Summary {
             "{brokers}, {seconds} s, seed {}: {faults}",
             self.seed
         ))?;
+
         let columns = [
             ("SENT", self.sent),
             ("ACKED", self.acked),
@@ -274,6 +276,7 @@ impl Summary {
         let row = columns.map(|(_, number)| number.to_string()).to_vec();
         output.table(&columns.map(|(name, _)| name), vec![row])?;
         self.print_clients(output)?;
+
         let group = &self.group;
         output.line(format_args!(
             "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} after all brokers were down, {} of members that reached no leader otherwise",
@@ -293,6 +296,7 @@ impl Summary {
                 Duration::from_millis(slow.catch_up_ms_max).as_secs_f64()
             ))?;
         }
+
         if let Some(cuts) = &self.power_cuts {
             output.line(format_args!(
                 "{} receipts in {} partitions, {} power cuts ({} during recovery, {} with records in the journal), {} lost",
@@ -303,6 +307,7 @@ impl Summary {
                 cuts.control_lost, cuts.control_acked
             ))?;
         }
+
         for violation in self.shown_violations() {
             output.line(format_args!("  {violation}"))?;
         }
@@ -312,6 +317,7 @@ impl Summary {
         if let Some(data) = &self.data {
             output.line(format_args!("data, logs and findings: {data}"))?;
         }
+
         let inconclusive = self.power_cuts.is_some_and(|cuts| !cuts.is_conclusive());
         output.line(if self.ok {
             "no message lost, duplicated or out of order"

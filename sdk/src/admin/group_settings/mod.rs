@@ -167,6 +167,7 @@ impl ConfigureGroup {
             ),
             check_with: format!("quorate group describe {}", self.name),
         };
+
         let admin = &self.admin;
         // A misspelt topic should not leave a group behind.
         for topic in &self.topics {
@@ -192,6 +193,7 @@ impl ConfigureGroup {
                 }
             })?;
         }
+
         Ok(ConfiguredGroup {
             name: self.name,
             changed,

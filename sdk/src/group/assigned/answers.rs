@@ -69,6 +69,7 @@ impl Assigned {
             state.lost.note_caller(CallerId::current());
             state.note_outcome(delivered, &answer, now);
         }
+
         let counts = matches!(answer, Answer::Retry { .. } | Answer::Reject { .. });
         let Some(owned) = state.holding(delivered) else {
             return (false, was_open);
@@ -77,11 +78,13 @@ impl Assigned {
         let broker = owned.broker;
         let recalled = owned.progress.recalled;
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
+
         state.rate.add(now);
         state.lost.is_recent &= failed;
         let full = state.in_flight >= self.options.in_flight_max();
         state.in_flight = state.in_flight.saturating_sub(1);
         state.finished(now, delivered.partition, Some(offset), counts);
+
         if recalled || !by_application || (failed && !state.is_work_queue()) {
             state.add_urgent_work(broker);
         } else if self.options.commit != Commit::Manual {

@@ -37,6 +37,7 @@ impl Assigned {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         let state = &mut *state;
+
         let mut late = Vec::new();
         let since = now.checked_sub(timeout);
         for (key, owned) in &mut state.partitions {
@@ -55,6 +56,7 @@ impl Assigned {
                 late.push((owned.broker, *key, offset));
             }
         }
+
         for (broker, key, offset) in &late {
             state.finished(now, *key, Some(*offset), true);
             state.add_urgent_work(*broker);
@@ -63,6 +65,7 @@ impl Assigned {
             state.overdue_since = (!state.is_work_queue()).then_some(now);
             self.signals.wake();
         }
+
         Some(now + (timeout / 8).clamp(CHECK_MIN, CHECK_MAX))
     }
 

@@ -94,6 +94,7 @@ impl Assigned {
         if matches!(state.ending, Ending::Ended(_)) {
             return NextDelivery::Ended;
         }
+
         state.offered = None;
         if state.in_flight >= self.options.in_flight_max().min(state.in_flight_limit) {
             return NextDelivery::Wait(None);
@@ -116,6 +117,7 @@ impl Assigned {
                 Trial::Any => {}
             }
         }
+
         let wanted = Wanted {
             one: taking == Taking::Independent,
             untried: retry_at.is_some(),
@@ -128,6 +130,7 @@ impl Assigned {
             }
             _ => state.next_in_turn(now, wanted),
         };
+
         match next {
             NextDelivery::Item(Ok(delivered)) => state.hand_out(delivered, now, taking),
             NextDelivery::Wait(wake) => {

@@ -233,6 +233,7 @@ impl SettleRecords {
             mode: self.mode,
             worker: self.worker.clone(),
         };
+
         let (mut reply, was_retried) = ask_leader(&self.handle.core, &request).await?;
 
         if was_retried || self.is_repetition {
@@ -367,9 +368,13 @@ impl IntoFuture for SettleRecords {
 /// The request for records of one partition that are leased to one member. `park`: their dead
 /// letters were tried.
 fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool) -> AnswerLeases {
-    let (mut held, mut hold_ms) = (Vec::new(), 0);
-    let (mut done, mut failed, mut extended) = (Vec::new(), Vec::new(), Vec::new());
+    let mut done = Vec::new();
+    let mut failed = Vec::new();
+    let mut extended = Vec::new();
+    let mut held = Vec::new();
+    let mut hold_ms = 0;
     let mut first = None;
+
     for (receipt, answer) in answers {
         first.get_or_insert(*receipt);
         let record = receipt.record;
@@ -392,6 +397,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
             }),
         }
     }
+
     let place = first.map(|first| (first.id, first.topic, first.partition));
     let (member, topic, partition) = place.unwrap_or_default();
     let answers = SettleLoans {

@@ -151,7 +151,7 @@ async fn ask_broker(
 
     let mut older = request.leases.clone();
     if request.mode == HoldMode::KEEP {
-        // Such a broker would take the records from their member.
+        // A broker before version 0.7 would take the records from their member.
         older.held = Bounded::empty();
     }
 
@@ -159,7 +159,7 @@ async fn ask_broker(
         core.request(link, rpc::ANSWER_LEASES, &older, limit)
             .await?
     } else {
-        // Such a broker has no leases, and leaves dead letters to the next member.
+        // A broker without `ANSWER_LEASES` has no leases, and leaves dead letters to the next member.
         LeasesAnswered {
             settled: core
                 .request(link, rpc::SETTLE_LOANS, &older.answers, limit)

@@ -25,6 +25,7 @@ impl QueuePartition {
             }
             first.is_loading = self.is_unclaimed(filter.from, self.end);
         }
+
         if filter.wants(JobState::RUNNING) || filter.wants(JobState::RETRYING) {
             let failed = self
                 .failed
@@ -33,6 +34,7 @@ impl QueuePartition {
             let waits = |job: &KnownJob| job.due.is_some() || self.free.all().contains(job.offset);
             first.add(failed.filter(|job| filter.wants(job.state) && waits(job)));
         }
+
         if filter.wants(JobState::DELAYED) {
             let delayed = self.delayed.first(filter.from, JOBS_AT_ONCE).into_iter();
             first.add(delayed.map(|offset| KnownJob::new(offset, JobState::DELAYED)));
@@ -128,6 +130,7 @@ impl QueuePartition {
 
         let holder = job.holder.as_ref().map(|holder| holder.id);
         let revoked_from = holder.or_else(|| self.failed.revoked.get(&offset).copied());
+
         self.take_from_holder(offset);
         self.drop_records(offset, offset.next());
         self.failed.add(offset, attempts, None);

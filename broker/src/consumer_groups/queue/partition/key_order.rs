@@ -234,6 +234,7 @@ impl KeyOrder {
             .out_of_turn()
             .filter_map(|offset| self.key_of(offset))
             .collect();
+
         let mut at = from;
         let mut firsts = Vec::new();
         while leased.len() < limits.share.min(capacity) {
@@ -258,6 +259,7 @@ impl KeyOrder {
                 }
                 continue;
             }
+
             self.ready.remove(&next);
             leased.insert(next, at);
             firsts.push(next);

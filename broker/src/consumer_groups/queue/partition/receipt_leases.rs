@@ -59,6 +59,7 @@ impl QueuePartition {
             let Some(id) = cursor.lessee(offset) else {
                 continue;
             };
+
             let without_worker = || StoredDelivery {
                 number: delivery_number(id),
                 terms: Arc::new(LeaseTerms {
@@ -272,6 +273,7 @@ impl QueuePartition {
             };
             (principal, process)
         });
+
         KnownJob {
             state: JobState::RUNNING,
             attempts: self.failed.next_attempt(job.offset),

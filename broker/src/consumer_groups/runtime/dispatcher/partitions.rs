@@ -90,6 +90,7 @@ impl Dispatcher {
         if !leadership.ready || partition.is_read_only() {
             return None;
         }
+
         let cursors = partition.cursors().read();
         let cursor = cursors.get(self.group.id);
         let ownership = Ownership::of(cursor);
@@ -100,6 +101,7 @@ impl Dispatcher {
         if !(consumed || in_use || is_written || self.moved.contains(&key)) {
             return None;
         }
+
         let term = leadership.term.get();
         let since = self.groups.leading_since(partition.spec().group, term);
         let (log_start, high_watermark) = range(&partition);

@@ -24,6 +24,7 @@ impl Dispatcher {
         let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
+
         let log_start = *partition.log_start().borrow();
         // This write may erase the last trace of removed records.
         self.groups.count_removed(&partition, &self.group);
@@ -31,6 +32,7 @@ impl Dispatcher {
         self.drop_late_failures(&partition, &mut changes);
         self.log_failures(&partition, &changes);
         self.groups.note_sessions(&partition, term, &changes);
+
         let group = Arc::clone(&self.group);
         let parts = &self.groups.shared.parts;
         let settled = SettledRecords::before(&parts.metrics, &partition, &group, &changes);
@@ -42,6 +44,7 @@ impl Dispatcher {
         let failures = (failed > 0).then(|| parts.metrics.group_failures(&group.name, topic));
         let level = parts.metadata.feature_level();
         let now_us = parts.clock.now_micros();
+
         self.writes.spawn(async move {
             let result =
                 positions::write(&partition, &group, changes, log_start, level, now_us).await;

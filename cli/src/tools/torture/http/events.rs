@@ -43,7 +43,9 @@ impl EventReader {
     /// Waits for the next record. The end of the stream is an error. Not cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<RecordEvent, AttemptError> {
         loop {
-            let (mut id, mut name, mut data) = (None, None, None);
+            let mut id = None;
+            let mut name = None;
+            let mut data = None;
             loop {
                 let line = self.read_line().await?;
                 match line.split_once(": ") {

@@ -179,8 +179,9 @@ impl GatewayConnection {
             head = head.header(*name, value);
         }
         // The id of an event is the only part that may be invalid.
-        let request = head.body(request.body.clone());
-        let request = request.map_err(AttemptError::unexpected)?;
+        let request = head
+            .body(request.body.clone())
+            .map_err(AttemptError::unexpected)?;
 
         let sending = async {
             self.sender.ready().await?;

@@ -35,8 +35,11 @@ pub(super) fn start(
         unreachable!("there is no such worker without a command");
     };
     let path = layout.root().join(LOG);
-    let log = OpenOptions::new().create(true).append(true).open(&path);
-    let log = log.map_err(|error| Failure::file("write", &path, &error))?;
+    let log = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(&path)
+        .map_err(|error| Failure::file("write", &path, &error))?;
 
     let mut command = Command::new(program);
     // Such variables could name the credentials or the context of another cluster.

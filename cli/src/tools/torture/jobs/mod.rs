@@ -77,6 +77,7 @@ impl TestQueues {
             lasting_file: arguments.planned.then(|| layout.root().join(LASTING_FILE)),
             planned: arguments.planned,
         };
+
         queues.start_workers(gateways).await?;
         queues
             .start_command(&arguments.worker, layout, gateways)

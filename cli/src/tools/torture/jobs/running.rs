@@ -137,7 +137,8 @@ impl RunningJobs {
     /// Collects the answers that are due. They stay due until they have a reply.
     pub(super) fn collect_answers(&mut self) -> Option<DueAnswers> {
         let time = self.group.calls.now();
-        let (mut ack, mut extend) = (BTreeMap::new(), BTreeMap::new());
+        let mut ack = BTreeMap::new();
+        let mut extend = BTreeMap::new();
         for (run, running) in &mut self.jobs {
             let is_kept_alive = matches!(running.hold, JobHold::Resumable | JobHold::Resumed);
             if running.job.is_over(time - running.started) {
@@ -152,7 +153,7 @@ impl RunningJobs {
             let since = running.waits_since.get_or_insert(time);
             self.group.calls.note_wait(*since, time);
 
-            // Each of these needs a `settle` of its own. They are the oldest jobs.
+            // Each resumed job needs a `settle` of its own. Resumed jobs are the oldest ones.
             if running.hold == JobHold::Resumed {
                 break;
             }
