@@ -127,14 +127,14 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// The same on this topic, or on all that a pattern matches.
+    /// The use of the permission on this topic, or on all that a pattern matches.
     #[must_use]
     pub const fn on(self, topic: &'a str) -> Self {
         let topic = Some(topic);
         Self { topic, ..self }
     }
 
-    /// The same for a consumer group.
+    /// The use of the permission for a consumer group.
     #[must_use]
     pub const fn in_group(self, group: &'a str) -> Self {
         let group = Some(group);

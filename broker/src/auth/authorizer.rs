@@ -23,7 +23,7 @@ use crate::metrics::Metrics;
 
 /// How often the audit log repeats a refusal.
 const AUDIT_PERIOD: Duration = Duration::from_secs(1);
-/// The same for the broker's log, in which refusals must not displace other messages.
+/// How often the broker's log repeats a refusal. Refusals must not displace other messages there.
 const LOG_PERIOD: Duration = Duration::from_secs(60);
 
 /// Resolves at the next change of a [`Policy`].

@@ -22,7 +22,8 @@ use crate::transport::BrokerTls;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum wait after a renewal or a failed attempt.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
-/// The same while the certificate is not valid, so that the broker is of no use.
+/// Maximum wait between attempts while the certificate is not valid, so that the broker is of no
+/// use.
 const INVALID_RETRY_MAX: Duration = Duration::from_secs(30);
 /// The percentage of its lifetime after which a certificate is renewed, plus a jitter of up to
 /// `SPREAD_PERCENT` so that brokers do not all renew at once. A 30-day certificate must be renewed

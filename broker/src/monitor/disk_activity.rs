@@ -7,7 +7,8 @@ use crate::partition::DiskStall;
 
 /// Ticks that an operation waits before the disk may count as stalled.
 const STALL_TICKS: u64 = 6;
-/// The same for a write while other flushes complete. The flush of a large file can take long.
+/// Replaces `STALL_TICKS` for a write while other flushes complete. The flush of a large file can
+/// take long.
 const LONG_WRITE_TICKS: u64 = 20;
 /// A stall ends when, for `CALM_TICKS`, it would not have begun with this limit either. A disk
 /// whose operations take about `STALL_TICKS` therefore stays stalled.

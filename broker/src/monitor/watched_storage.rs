@@ -45,14 +45,14 @@ impl DiskHealth {
         done
     }
 
-    /// The same for a read or a flush, whose return shows that the disk works.
+    /// Runs a read or a flush, whose return shows that the disk works.
     fn progress<T>(&self, direction: Direction, operation: impl FnOnce() -> T) -> T {
         let done = self.track(direction, operation);
         self.activity.lock().note_progress(direction);
         done
     }
 
-    /// The same for the flush of a file, which is also timed.
+    /// Runs the flush of a file, which counts as progress and is timed.
     fn flush<T>(&self, operation: impl FnOnce() -> T) -> T {
         let began = self.clock.monotonic();
         let done = self.progress(Write, operation);

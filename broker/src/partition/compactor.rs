@@ -19,8 +19,8 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 const IDS_INTERVAL: Duration = Duration::from_secs(1);
 /// A pass reads and writes at most this many bytes per second, so that publishers do not notice it.
 const BYTES_PER_SECOND: u32 = 64 << 20;
-/// The same for an index. It must not fall behind the publishers: the next search for a key would
-/// wait for it.
+/// The rate at which an index is built. An index must not fall behind the publishers: the next
+/// search for a key would wait for it.
 const INDEX_BYTES_PER_SECOND: u32 = 256 << 20;
 /// The memory of a pass: the offsets that it keeps, the records of a step, and its buffers.
 const PASS_BYTES: u64 = 12 << 20;

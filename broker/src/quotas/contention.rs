@@ -26,7 +26,8 @@ pub(super) struct IdentityLoad {
     interval_bytes: u64,
     /// Acknowledged bytes per second, smoothed over a few intervals.
     rate: u64,
-    /// The same over a few seconds, which a burst of acks hardly changes.
+    /// Acknowledged bytes per second, smoothed over a few seconds, which a burst of acks hardly
+    /// changes.
     lasting_rate: u64,
     /// The acks that were compared with their base latency since `acks_since`, and how many of them
     /// were slow.

@@ -78,11 +78,11 @@ pub struct ReplicationConfig {
     pub group_commit_bytes_max: ByteSize,
     /// Entries kept in memory for followers that are slightly behind. Default: 4 MiB.
     pub tail_bytes_max: ByteSize,
-    /// The same over all groups. Default: 64 MiB.
+    /// Entries kept in memory for followers, over all groups. Default: 64 MiB.
     pub tail_bytes_total_max: ByteSize,
     /// Entries read from disk at once for a follower that is far behind. Default: 1 MiB.
     pub page_bytes_max: ByteSize,
-    /// The same over all groups. Default: 64 MiB.
+    /// Entries read from disk for followers, over all groups. Default: 64 MiB.
     pub pages_bytes_total_max: ByteSize,
     /// Rate of all outgoing snapshot transfers together. Default: 256 MiB.
     pub snapshot_bytes_per_second: ByteSize,

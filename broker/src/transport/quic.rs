@@ -33,9 +33,9 @@ const RETRY_TOKEN_LIFETIME: Duration = Duration::from_secs(15);
 
 /// The largest datagram payload that path MTU discovery tries on loopback.
 const MTU_LOOPBACK: u16 = 16_384;
-/// The same for datagrams to clients on loopback. quinn keeps one send buffer per connection, which
-/// has 13,200 bytes after the handshake and doubles for a larger probe. Five such datagrams fill
-/// one segmented send.
+/// The largest payload for datagrams to clients on loopback. quinn keeps one send buffer per
+/// connection, which has 13,200 bytes after the handshake and doubles for a larger probe. Five such
+/// datagrams fill one segmented send.
 const MTU_LOOPBACK_CLIENT: u16 = 13_000;
 
 /// Streams the dialling broker opens on one connection: the control stream, and one for each lane.

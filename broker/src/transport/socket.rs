@@ -47,7 +47,8 @@ impl Socket {
         }
     }
 
-    /// The same without a warning, for a socket beside a listener's, which has had one.
+    /// Asks for large buffers without a warning, for a socket beside a listener's, which has had
+    /// one.
     pub(crate) fn enlarge_buffers_quietly(&self) -> io::Result<()> {
         if let Self::Machine(socket) = self {
             quorate_net::platform::enlarge_buffers(socket, BUFFER_BYTES)?;

@@ -42,7 +42,7 @@ impl PlaneCas {
         }
     }
 
-    /// The same for a certificate whose role is known.
+    /// The trusted CAs for a certificate whose role is known.
     pub(crate) fn cas_of(&self, role: Role) -> &TrustedCas {
         let brokers = self.brokers.as_ref().filter(|_| role == Role::Broker);
         brokers.map_or(&self.chains, |brokers| &brokers.chains)

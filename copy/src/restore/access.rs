@@ -308,8 +308,8 @@ async fn close(target: &TargetCluster) -> Result<()> {
     Ok(())
 }
 
-/// The same for all clients, but without the denials that would stop the restore. An administrator
-/// can remove those in any case.
+/// The backup's access rules for all clients, but without the denials that would stop the restore.
+/// An administrator can remove those in any case.
 fn for_writing(access: &AccessPoint) -> AccessPoint {
     let mut access = access.clone();
     access.rules.retain_mut(|rule| {

@@ -39,7 +39,7 @@ pub(super) struct JwtKey {
     pub(super) id: Option<String>,
     pub(super) algorithm: Algorithm,
     pub(super) key: DecodingKey,
-    /// The same for the same public key, whatever else the file says about it.
+    /// Identifies the public key, whatever else the file says about it.
     pub(super) fingerprint: Hash,
 }
 

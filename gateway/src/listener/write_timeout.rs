@@ -14,8 +14,8 @@ use crate::memory::connection::TcpMemory;
 
 /// How long the reader may accept nothing while data is waiting for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same while connections are refused. The records that the gateway has received for this
-/// reader count as theirs, and the account knows only their principal.
+/// Replaces `STALL_TIMEOUT` while connections are refused. The records that the gateway has
+/// received for this reader count as theirs, and the account knows only their principal.
 const REFUSING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two looks at the account while a write is pending.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

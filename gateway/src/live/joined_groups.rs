@@ -27,7 +27,7 @@ use crate::request::settlement::Settle;
 const GROUPS_MAX: usize = 16;
 /// Bytes of one group's records that may be unsettled.
 const UNSETTLED_BYTES_MAX: usize = 4 << 20;
-/// The same while more than half of the memory for connections is in use.
+/// Replaces `UNSETTLED_BYTES_MAX` while more than half of the memory for connections is in use.
 const UNSETTLED_BYTES_MIN: usize = 64 << 10;
 
 /// The memory for the receipt of a job from an earlier connection.

@@ -82,7 +82,7 @@ impl CallerMemory {
         }
     }
 
-    /// The same for the requests of one connection, whose pace decides when memory returns.
+    /// Takes memory for the requests of one connection, whose pace decides when memory returns.
     pub(crate) const fn paced_by(mut self, party: Option<Party>) -> Self {
         self.holder.party = party;
         self

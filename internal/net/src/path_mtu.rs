@@ -15,7 +15,8 @@ use crate::platform::is_linux;
 pub const MTU_FLOOR: u16 = 1_200;
 /// The largest datagram payload that is tried on an ordinary network: Ethernet's, with IPv6.
 pub const MTU_NETWORK: u16 = 1_452;
-/// The same on a route with jumbo frames of 9,000 bytes. Every endpoint receives this much.
+/// The largest datagram payload on a route with jumbo frames of 9,000 bytes. Every endpoint
+/// receives this much.
 pub const MTU_JUMBO: u16 = 8_952;
 /// The headers of IPv6 and UDP.
 const HEADER_BYTES: u32 = 48;

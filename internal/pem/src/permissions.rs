@@ -5,7 +5,7 @@ use crate::error::PemError;
 const ROOT: u32 = 0;
 /// The permission bits of group and others.
 const SHARED_BITS: u32 = 0o077;
-/// The same without group read permission.
+/// The permission bits of group and others, without group read permission.
 const SHARED_BITS_OF_ROOT: u32 = 0o037;
 
 /// Checks which users have access to a private key: only its owner, except that a group may read a

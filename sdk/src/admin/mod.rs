@@ -86,7 +86,7 @@ use crate::timeouts::retry::RETRY_MIN;
 
 /// How long a broker may take to answer before another one is asked.
 const ANSWER_LIMIT: Duration = Duration::from_millis(1500);
-/// The same for a change, which a majority of brokers must commit.
+/// Replaces `ANSWER_LIMIT` for a change, which a majority of brokers must commit.
 const CHANGE_LIMIT: Duration = Duration::from_millis(3500);
 
 /// Whether a request may be sent again if a broker may have carried it out already.

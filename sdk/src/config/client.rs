@@ -17,7 +17,7 @@ use crate::text::parse::MILLISECOND;
 
 /// The port of a server without a port in its address.
 const PORT_DEFAULT: u16 = 4747;
-/// The same for the gateway in `client.tunnel`.
+/// The default port for the gateway in `client.tunnel`.
 const GATEWAY_PORT_DEFAULT: u16 = 4750;
 
 /// Says why a verified chain of DER certificates is not that of a broker.

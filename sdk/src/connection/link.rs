@@ -307,8 +307,8 @@ impl Link {
         self.request_for(None, op, request, timeout).await
     }
 
-    /// The same for a caller of the gateway. A broker of an earlier version relies on the gateway's
-    /// own check.
+    /// Sends a request for a caller of the gateway. A broker of an earlier version relies on the
+    /// gateway's own check.
     pub(crate) async fn request_for<Question: Body, Answer: Body>(
         &self,
         caller: Option<&Text<256>>,

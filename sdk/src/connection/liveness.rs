@@ -24,8 +24,8 @@ const TRANSFER_BYTES_MIN: u64 = 2 << 10;
 const CHECKS_LATE: u32 = 2;
 /// After this many checks without an answer, the broker is gone.
 const CHECKS_MAX: u32 = 6;
-/// The same behind a full queue, which can drop several packets of one connection in a row. QUIC
-/// and TCP double their pause after each of them.
+/// Replaces `CHECKS_MAX` behind a full queue, which can drop several packets of one connection in a
+/// row. QUIC and TCP double their pause after each of them.
 const CONGESTED_CHECKS_MAX: u32 = 20;
 /// From this delay in queues on, a link counts as congested.
 const CONGESTED_DELAY: Duration = Duration::from_millis(40);

@@ -90,8 +90,8 @@ impl PartitionReader {
         }
     }
 
-    /// The same from the current batch or the next item of the queue. `None`: that had no record,
-    /// and the one after it may be later than those of other partitions.
+    /// The next record or error from the current batch or the next item of the queue. `None`: that
+    /// had no record, and the one after it may be later than those of other partitions.
     pub(super) fn take_one(&mut self) -> Option<NextRecord> {
         if let Some(item) = self.next_in_batch() {
             return Some(NextRecord::Ready(Box::new(item)));

@@ -30,7 +30,7 @@ pub(super) enum WantedLink {
     Any,
     /// One to the broker of the target.
     Usable,
-    /// The same, with room for another stream.
+    /// A connection to the broker of the target, with room for another stream.
     WithFreeSlot,
     /// A new one, also if there are others.
     New,

@@ -300,7 +300,7 @@ impl BatchState {
         self.read(&mut self.progress.lock(), index)
     }
 
-    /// The same, but a failure does not count as read.
+    /// Like [`Self::receipt_of`], but a failure does not count as read.
     pub(super) fn peek(&self, index: u32) -> Option<Result<Receipt>> {
         self.receipt(&self.progress.lock(), index)
     }

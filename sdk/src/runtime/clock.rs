@@ -57,7 +57,7 @@ impl Clock {
         micros_of(SystemTime::now())
     }
 
-    /// The same, faster, and up to some milliseconds late.
+    /// Like [`Self::wall_micros`], but faster, and up to some milliseconds late.
     #[cfg(target_os = "linux")]
     pub(crate) fn wall_micros_coarse(&self) -> u64 {
         if let Some(wall) = self.wall {
@@ -69,7 +69,7 @@ impl Clock {
         seconds.saturating_mul(1_000_000).saturating_add(micros)
     }
 
-    /// The same. This system has no faster clock.
+    /// Equal to [`Self::wall_micros`]. This system has no faster clock.
     #[cfg(not(target_os = "linux"))]
     pub(crate) fn wall_micros_coarse(&self) -> u64 {
         self.wall_micros()

@@ -28,7 +28,8 @@ const RUN_MESSAGES: u64 = 1024;
 /// A chunk ends with the frame that reaches this size. With the number of chunks in flight, it
 /// bounds the memory of a spool.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The same for tiny messages, whose numbers and ids take more memory than their bytes.
+/// The most messages of a chunk. The numbers and ids of tiny messages take more memory than their
+/// bytes.
 const CHUNK_MESSAGES: u64 = 16_384;
 /// What headers and lengths may add to a message of the allowed size. Within this margin the broker
 /// decides.

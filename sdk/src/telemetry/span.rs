@@ -39,7 +39,8 @@ impl ClientSpan {
         Self(Some(span))
     }
 
-    /// The same for a borrowed message, which is sent with [`AddedHeaders::apply`].
+    /// Starts the span of a send for a borrowed message, which is sent with
+    /// [`AddedHeaders::apply`].
     #[inline]
     pub(crate) fn send_ref(
         topic: &str,

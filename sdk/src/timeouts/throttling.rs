@@ -83,7 +83,7 @@ pub(crate) struct Throttling {
     /// The time in which some producer was delayed. Producers share the client's memory, so others
     /// may have waited for it.
     pub(crate) publishing: Mutex<ThrottledTime>,
-    /// The same, and the time in which a producer waited for a saturated link.
+    /// The time in `publishing`, and the time in which a producer waited for a saturated link.
     pub(crate) publishing_or_busy: Mutex<ThrottledTime>,
     /// When each quota was reported, within the last `REPORT_INTERVAL`.
     reported: Mutex<BTreeMap<(Arc<str>, QuotaLimit), Duration>>,

@@ -23,7 +23,7 @@ use crate::peers::{PeerState, Reach};
 
 /// Interval between checks of a cluster without topics.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same while a broker starts.
+/// Interval between checks while a broker starts.
 const START_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the start of a broker waits until the members of a cluster without topics are
 /// connected.

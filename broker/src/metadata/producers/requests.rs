@@ -57,7 +57,7 @@ impl Metadata {
         self.init_producer_of(principal, None, request).await
     }
 
-    /// The same for a principal that lists of names can show.
+    /// Like [`Self::init_producer`], for a principal that lists of names can show.
     pub(crate) async fn init_producer_of(
         &self,
         principal: PrincipalKey,

@@ -29,7 +29,7 @@ pub(crate) async fn assign_cluster_id(proposer: &Proposer, candidate: ClusterId)
     }
 }
 
-/// The same for a cluster that reaches the feature level while this broker runs.
+/// Like [`assign_cluster_id`], for a cluster that reaches the feature level while this broker runs.
 pub(crate) async fn assign_cluster_id_later(proposer: Arc<Proposer>, candidate: ClusterId) {
     let mut levels = proposer.directory().applied.watch_feature_level();
     if levels

@@ -148,7 +148,8 @@ impl Proposer {
         self.catch_up_with(&nothing).await
     }
 
-    /// The same with a command that is harmless if it commits after a failure was reported.
+    /// Like [`Self::catch_up`], with a command that is harmless if it commits after a failure was
+    /// reported.
     pub(crate) async fn catch_up_with(&self, command: &Command) -> Result<(), MetadataError> {
         let unconfirmed = |reason: &str| {
             let detail = format!(

@@ -14,7 +14,7 @@ const HANDOVER_ROUNDS: u64 = 5;
 const CALM_ROUNDS: u64 = 10;
 /// A broker that has to hand over again so soon after it could lead may be slow because it leads.
 const RELAPSE_ROUNDS: u64 = 300;
-/// Such a broker gets no leaderships for so many rounds after its alarm.
+/// A broker that has relapsed gets no leaderships for so many rounds after its alarm.
 const HOLD_ROUNDS: u64 = 600;
 /// Fewer brokers are no majority of any group that also has a slow voter.
 const FAST_BROKERS_MIN: usize = 2;

@@ -22,7 +22,7 @@ use crate::metrics::Metrics;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Least time between two checks in a cluster of several brokers.
 const PAUSE: Duration = Duration::from_millis(10);
-/// The same after a check that has failed.
+/// Least time until the next check after a check that has failed.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// The checks of one broker.

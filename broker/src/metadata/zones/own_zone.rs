@@ -67,7 +67,7 @@ impl OwnZone {
         }
     }
 
-    /// The same for a cluster that reaches the feature level while this broker runs.
+    /// Like [`Self::record`], for a cluster that reaches the feature level while this broker runs.
     pub(crate) async fn record_later(self) {
         let applied = &self.proposer.directory().applied;
         if !self.zone.is_empty() && applied.feature_level() < ZONES_LEVEL {

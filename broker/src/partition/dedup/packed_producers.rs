@@ -21,7 +21,7 @@ const ENTRY_INVARIANT: &str = "a chunk has a valid entry for each of its tags";
 /// Producers in the order in which they were added.
 #[derive(Debug, Default)]
 pub(super) struct PackedProducers {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: VecDeque<ProducerChunk>,
     len: usize,
     /// No producer with receipts has an earlier last second.
@@ -71,6 +71,7 @@ impl PackedProducers {
         let mut chunks = self.chunks.iter_mut().enumerate();
         let (number, found, chunk) =
             chunks.find_map(|(number, chunk)| Some((number, chunk.find(id)?, chunk)))?;
+
         chunk.tags.remove(found.index);
         chunk.bytes.drain(found.bytes);
         self.len -= 1;
@@ -109,7 +110,7 @@ impl PackedProducers {
 struct ProducerChunk {
     base_id: u64,
     base_second: u64,
-    /// No producer has a higher id. Most new ones have, so they need no search.
+    /// No producer has a higher id. Most new producers are above it, and need no search.
     id_max: ProducerId,
     /// No producer with receipts has an earlier last second.
     receipts_since: u64,

@@ -11,7 +11,7 @@ use crate::session::stream::{Refusal, Stream, StreamError};
 
 /// The bookkeeping of a connection with its control stream, including that of QUIC and TLS.
 const CONNECTION_BYTES: u64 = 56 * 1024;
-/// The same of each further stream.
+/// The bookkeeping of each further stream.
 const STREAM_BYTES: u64 = 7 * 1024;
 /// The task of a request.
 const REQUEST_BYTES: u64 = 1024;

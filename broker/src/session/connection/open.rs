@@ -31,7 +31,7 @@ pub(crate) async fn target<'a>(
         .await
 }
 
-/// The same by the metadata that this broker has now.
+/// Like [`target`], by the metadata that this broker has now.
 fn known_target<'a>(
     session: &'a Session,
     open: &StreamOpen,

@@ -62,7 +62,7 @@ pub(super) fn check_validity(pem: &[u8]) -> Result<Option<String>, String> {
     quorate_broker::check_gateway_certificate(pem, now)
 }
 
-/// The same for `gateway.cert_file`, unless that is the broker's certificate.
+/// Checks the validity of `gateway.cert_file`, unless that is the broker's certificate.
 fn own_validity(gateway: &GatewayConfig, tls: &TlsFiles) -> Result<Option<String>, String> {
     if !has_own_certificate(gateway, tls) {
         return Ok(None);

@@ -44,7 +44,7 @@ impl Party {
 /// Which part of a pool a request may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Standing {
-    /// All of it. Requests without a party have this standing too.
+    /// The whole pool. Requests without a party have this standing too.
     Proven,
     /// Three quarters, together with all unproven bytes.
     New,
@@ -60,7 +60,8 @@ impl Standing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct PartyPace {
     held: u64,
-    /// What it held at the last review, less what it has given up since. A rest makes it late.
+    /// The bytes that the party held at the last review and has not given up since. More than
+    /// [`FREE_BYTES`] at the next review make the party late.
     due: u64,
     /// The bytes that it has returned since the last review, and in the interval before.
     returned: [u64; 2],

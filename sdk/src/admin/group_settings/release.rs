@@ -77,7 +77,8 @@ impl Admin {
         self.effects(group, Proposed::Deletion(&[])).await
     }
 
-    /// The same for the deletion of several groups, each of which may keep the same records.
+    /// Like [`Self::effects_of_group_deletion`], for the deletion of several groups, each of which
+    /// may keep the same records.
     ///
     /// If this future is dropped, the requests are cancelled.
     #[doc(hidden)]

@@ -14,7 +14,7 @@ use crate::file::TEMPORARY;
 pub(super) enum FileRole {
     /// A segment or a state log: from a descriptor that is open for writing.
     Appended,
-    /// The same, but only when it is about to get its final name.
+    /// Restored like `Appended`, but only when it is about to get its final name.
     Temporary,
     /// A file that is only replaced as a whole: from a copy in memory, if it is small.
     Replaced,

@@ -32,7 +32,8 @@ use super::{
 
 /// The largest file that is kept in memory. A log has at most five, and usually 300 bytes of them.
 const COPY_BYTES_MAX: usize = 4 << 10;
-/// The same for the two files of the data directory itself, which list its starts and brokers.
+/// Replaces `COPY_BYTES_MAX` for the two files of the data directory itself, which list its starts
+/// and brokers.
 const ROOT_COPY_BYTES_MAX: usize = 64 << 10;
 
 /// The deleted files that are still missing after a check.
