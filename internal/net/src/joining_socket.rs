@@ -5,6 +5,9 @@
 //! endpoint's task, which polls the socket for datagrams, sends a burst once it stops growing.
 //! Anything shorter than a full burst never waits, and the datagrams to one address keep their
 //! order.
+//!
+//! Each waiting burst has a slot with its own lock, which is held during the system call. So a send
+//! delays neither other addresses nor the endpoint's reads. No slot is locked under the table.
 
 use std::io;
 use std::io::IoSliceMut;
@@ -31,15 +34,34 @@ const READS_MAX: u8 = 8;
 #[derive(Debug)]
 pub(crate) struct JoiningSocket {
     socket: Arc<dyn AsyncUdpSocket>,
-    waiting: Mutex<HeldBursts>,
+    table: Mutex<SlotTable>,
+    slots: [Mutex<Option<JoinedSend>>; WAITING_MAX],
 }
 
 #[derive(Debug, Default)]
-struct HeldBursts {
-    sends: Vec<JoinedSend>,
+struct SlotTable {
+    /// The address for which each slot is reserved.
+    addresses: [Option<SocketAddr>; WAITING_MAX],
     /// Wakes the task of the endpoint.
     endpoint: Option<Waker>,
     writable: Option<Pin<Box<dyn UdpPoller>>>,
+}
+
+impl SlotTable {
+    fn find(&self, address: Option<SocketAddr>) -> Option<usize> {
+        self.addresses.iter().position(|known| *known == address)
+    }
+
+    /// An address gets at most one slot, although several connections may send to it.
+    fn reserve(&mut self, address: SocketAddr) -> Option<usize> {
+        if self.endpoint.is_none() || self.find(Some(address)).is_some() {
+            return None;
+        }
+
+        let at = self.find(None)?;
+        *self.addresses.get_mut(at)? = Some(address);
+        Some(at)
+    }
 }
 
 /// Full bursts for one address.
@@ -77,11 +99,16 @@ impl JoinedSend {
     }
 }
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the table has one address for each slot"
+)]
 impl JoiningSocket {
     pub(crate) fn new(socket: Arc<dyn AsyncUdpSocket>) -> Self {
         Self {
             socket,
-            waiting: Mutex::default(),
+            table: Mutex::default(),
+            slots: Default::default(),
         }
     }
 
@@ -100,12 +127,35 @@ impl JoiningSocket {
 
     /// Adds the datagrams to those that wait for their address, or sends these first. Returns
     /// whether the datagrams were added.
-    fn join(&self, sends: &mut Vec<JoinedSend>, transmit: &Transmit<'_>) -> io::Result<bool> {
-        let mut all = sends.iter_mut().enumerate();
-        let Some((at, send)) = all.find(|(_, send)| send.destination == transmit.destination)
-        else {
+    fn join(&self, transmit: &Transmit<'_>) -> io::Result<bool> {
+        let Some(at) = self.table.lock().find(Some(transmit.destination)) else {
             return Ok(false);
         };
+
+        let mut slot = self.slots[at].lock();
+        let joined = self.join_in(at, &mut slot, transmit);
+        let still_waits = slot.is_some();
+        drop(slot);
+
+        // The endpoint's task passes over a locked slot, and does not come back by itself.
+        if still_waits {
+            self.wake_endpoint();
+        }
+        joined
+    }
+
+    fn join_in(
+        &self,
+        at: usize,
+        slot: &mut Option<JoinedSend>,
+        transmit: &Transmit<'_>,
+    ) -> io::Result<bool> {
+        // Another thread may have sent the burst since the table was read.
+        let send = slot.as_mut();
+        let Some(send) = send.filter(|send| send.destination == transmit.destination) else {
+            return Ok(false);
+        };
+
         let before = send.bytes.len();
         let joins = send.takes(transmit, self.bytes_max(send.segment));
         if joins {
@@ -115,26 +165,29 @@ impl JoiningSocket {
                 return Ok(true);
             }
         }
+
         if let Err(error) = self.socket.try_send(&send.transmit()) {
             // quinn passes the same datagrams again.
             send.bytes.truncate(before);
             return Err(error);
         }
-        sends.swap_remove(at);
+        self.free(at, slot);
         Ok(joins)
     }
 
     /// Lets a full burst wait, if there is capacity for it. Returns whether it waits.
-    fn hold(&self, waiting: &mut HeldBursts, transmit: &Transmit<'_>) -> bool {
-        let (Some(segment), Some(endpoint)) = (transmit.segment_size, &waiting.endpoint) else {
+    fn hold(&self, transmit: &Transmit<'_>) -> bool {
+        let segment = transmit.segment_size;
+        let Some(segment) = segment.filter(|_| self.should_wait(transmit, 0)) else {
             return false;
         };
-        if waiting.sends.len() >= WAITING_MAX || !self.should_wait(transmit, 0) {
+        let Some(at) = self.table.lock().reserve(transmit.destination) else {
             return false;
-        }
+        };
+
         let mut bytes = Vec::with_capacity(self.bytes_max(segment));
         bytes.extend_from_slice(transmit.contents);
-        waiting.sends.push(JoinedSend {
+        *self.slots[at].lock() = Some(JoinedSend {
             destination: transmit.destination,
             ecn: transmit.ecn,
             src_ip: transmit.src_ip,
@@ -142,39 +195,72 @@ impl JoiningSocket {
             bytes,
             reads_left: READS_MAX,
         });
-        endpoint.wake_by_ref();
+        self.wake_endpoint();
         true
+    }
+
+    /// Follows the send of a burst. Before it, later datagrams would miss the slot and overtake it.
+    fn free(&self, at: usize, slot: &mut Option<JoinedSend>) {
+        *slot = None;
+        self.table.lock().addresses[at] = None;
+    }
+
+    fn wake_endpoint(&self) {
+        if let Some(endpoint) = &self.table.lock().endpoint {
+            endpoint.wake_by_ref();
+        }
+    }
+
+    /// Registers the endpoint's task. Returns whether bursts wait and the socket can take them.
+    fn can_send(&self, context: &mut Context<'_>) -> bool {
+        let table = &mut *self.table.lock();
+        match &mut table.endpoint {
+            Some(known) => known.clone_from(context.waker()),
+            unknown => *unknown = Some(context.waker().clone()),
+        }
+        if table.addresses.iter().all(Option::is_none) {
+            return false;
+        }
+
+        let poller = || Arc::clone(&self.socket).create_io_poller();
+        let writable = table.writable.get_or_insert_with(poller);
+        writable.as_mut().poll_writable(context).is_ready()
     }
 
     /// Sends the bursts that have waited long enough, and makes sure that the endpoint's task comes
     /// back for the others.
     fn send_due(&self, context: &mut Context<'_>, turn_ends: bool) {
-        let waiting = &mut *self.waiting.lock();
-        match &mut waiting.endpoint {
-            Some(known) => known.clone_from(context.waker()),
-            unknown => *unknown = Some(context.waker().clone()),
-        }
-        if waiting.sends.is_empty() {
+        if !self.can_send(context) {
             return;
         }
-        let poller = || Arc::clone(&self.socket).create_io_poller();
-        let writable = waiting.writable.get_or_insert_with(poller);
-        if writable.as_mut().poll_writable(context).is_pending() {
-            return;
-        }
-        waiting.sends.retain_mut(|send| {
-            if send.reads_left > 0 {
-                send.reads_left = if turn_ends { 0 } else { send.reads_left - 1 };
-                return true;
+
+        for (at, slot) in self.slots.iter().enumerate() {
+            let Some(mut slot) = slot.try_lock() else {
+                continue;
+            };
+            let Some(send) = slot.as_mut() else {
+                continue;
+            };
+
+            if self.send_if_due(send, turn_ends) {
+                self.free(at, &mut slot);
+            } else {
+                context.waker().wake_by_ref();
             }
-            // After another error the datagrams count as lost. QUIC then sends a short probe, whose
-            // error reaches the connection.
-            let sent = self.socket.try_send(&send.transmit());
-            sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
-        });
-        if !waiting.sends.is_empty() {
-            context.waker().wake_by_ref();
         }
+    }
+
+    /// Returns whether the burst has left.
+    fn send_if_due(&self, send: &mut JoinedSend, turn_ends: bool) -> bool {
+        if send.reads_left > 0 {
+            send.reads_left = if turn_ends { 0 } else { send.reads_left - 1 };
+            return false;
+        }
+
+        // After another error the datagrams count as lost. QUIC then sends a short probe, whose
+        // error reaches the connection.
+        let sent = self.socket.try_send(&send.transmit());
+        !sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 }
 
@@ -184,11 +270,9 @@ impl AsyncUdpSocket for JoiningSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let mut waiting = self.waiting.lock();
-        if self.join(&mut waiting.sends, transmit)? || self.hold(&mut waiting, transmit) {
+        if self.join(transmit)? || self.hold(transmit) {
             return Ok(());
         }
-        drop(waiting);
         self.socket.try_send(transmit)
     }
 
@@ -223,7 +307,10 @@ impl AsyncUdpSocket for JoiningSocket {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc;
     use std::task::Wake;
+    use std::thread;
+    use std::time::Duration;
 
     use proptest::prelude::*;
 
@@ -320,6 +407,62 @@ mod tests {
             assert!(endpoint.turn());
         }
         assert_eq!(endpoint.lengths(), [BURST]);
+    }
+
+    #[test]
+    fn send_in_progress_delays_no_read_and_no_other_address() {
+        let endpoint = Endpoint::new();
+        endpoint.send(1, BURST);
+        let (done, finished) = mpsc::sync_channel(1);
+
+        thread::scope(|scope| {
+            let _stalled = endpoint.network.stall();
+            scope.spawn(|| endpoint.send(1, 40));
+            while !endpoint.socket.slots[0].is_locked() {
+                thread::yield_now();
+            }
+
+            scope.spawn(|| {
+                endpoint.turn();
+                endpoint.send(2, BURST);
+                done.send(()).unwrap();
+            });
+            finished.recv_timeout(Duration::from_secs(120)).unwrap();
+        });
+    }
+
+    #[test]
+    fn connections_on_several_threads_keep_their_order() {
+        const CONNECTIONS: u8 = 8;
+        const SENDS: u8 = 100;
+        let endpoint = &Endpoint::new();
+        // There are more addresses than slots, and some connections share one.
+        let port = |connection: u8| u16::from(connection % 6);
+        let send_all = move |connection| {
+            for number in 0..SENDS {
+                let bytes = [connection, number].repeat(BURST / 2);
+                let burst = transmit(port(connection), &bytes, Some(SEGMENT));
+                endpoint.socket.try_send(&burst).unwrap();
+            }
+        };
+
+        thread::scope(|scope| {
+            let start = |connection| scope.spawn(move || send_all(connection));
+            let senders: Vec<_> = (0..CONNECTIONS).map(start).collect();
+            while !senders.iter().all(thread::ScopedJoinHandle::is_finished) {
+                endpoint.turn();
+            }
+        });
+        while endpoint.turn() {}
+
+        let received = endpoint.network.datagrams();
+        for connection in 0..CONNECTIONS {
+            let own = received[&port(connection)]
+                .iter()
+                .filter(|bytes| bytes[0] == connection);
+            let expected = (0..SENDS).flat_map(|number| [number; BURST_SEGMENTS]);
+            assert!(own.map(|bytes| bytes[1]).eq(expected), "{connection}");
+        }
     }
 
     #[derive(Clone, Debug)]

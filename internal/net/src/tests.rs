@@ -52,6 +52,11 @@ impl RecordedSocket {
         }
     }
 
+    /// Keeps every send in its system call until the guard is dropped.
+    pub(crate) fn stall(&self) -> impl Sized {
+        self.sends.lock()
+    }
+
     /// The length and the segment size of each send.
     pub(crate) fn shapes(&self) -> Vec<(usize, Option<usize>)> {
         let sends = self.sends.lock();
