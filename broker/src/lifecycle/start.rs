@@ -48,7 +48,7 @@ use crate::partition::phase::BrokerPhase;
 use crate::peers::{Channel, Peers};
 use crate::replication::{Poison, Replication};
 use crate::session::Service;
-use crate::transport::{BrokerTls, Listener, PeerEndpoint, Socket};
+use crate::transport::{BrokerTls, Listener, PeerEndpoint, Plane, Socket};
 use crate::{config, metadata, partition, peers, replication, session, transport};
 
 /// Time between two runs of retention.
@@ -98,9 +98,16 @@ async fn start(
     let stop = CancellationToken::new();
     let transport = TaskTracker::new();
     let certificates = load_certificates(&config, &environment)?;
-    let quic = quic_threads::start(config.node.threads, &transport, &stop, &metrics);
+    let threads = config.node.threads;
+    let quic = |plane, socket| {
+        quic_threads::start(plane, socket, threads, &transport, &stop, &metrics)
+            .map_err(StartError::Threads)
+    };
+    // Stops the threads and tasks that were already started if a later step fails.
+    let unfinished = stop.clone().drop_guard();
     let startup = Startup {
-        quic: quic.map_err(StartError::Threads)?,
+        client_quic: quic(Plane::Client, &client.socket)?,
+        peer_quic: quic(Plane::Peer, &peer.socket)?,
         memory: MemoryAccount::new(environment.memory.get() / 3 * ACCOUNTED_THIRDS),
         config,
         tls: Arc::clone(&certificates.tls),
@@ -117,10 +124,8 @@ async fn start(
         tracker: TaskTracker::new(),
         transport,
         cancel_transport: CancellationToken::new(),
-        // Stops the tasks that were already started if a later step fails.
-        stop: stop.clone(),
+        stop,
     };
-    let unfinished = stop.drop_guard();
     let addresses = ListenAddresses {
         client: client.address,
         peer: peer.address,
@@ -202,8 +207,9 @@ struct Startup {
     metrics: Arc<Metrics>,
     tracker: TaskTracker,
     transport: TaskTracker,
-    /// Runs the tasks of both endpoints.
-    quic: Handle,
+    /// These run the tasks of the two endpoints.
+    client_quic: Handle,
+    peer_quic: Handle,
     cancel_transport: CancellationToken,
     stop: CancellationToken,
 }
@@ -375,7 +381,7 @@ impl Startup {
             },
             timings: transport::Timings::of_peers(),
         };
-        let endpoint = self.bind_endpoint(socket, |parts| {
+        let endpoint = self.bind_endpoint(Plane::Peer, socket, |parts| {
             let sockets = Arc::clone(&self.environment.sockets);
             PeerEndpoint::bind_with(config, self.links(), sockets, parts)
         });
@@ -570,7 +576,7 @@ impl Startup {
             limits: transport::Limits::of_clients(&self.config),
             timings: transport::Timings::default(),
         };
-        Ok(self.bind_endpoint(socket, |parts| {
+        Ok(self.bind_endpoint(Plane::Client, socket, |parts| {
             Listener::bind_with(config, self.links(), parts)
         })?)
     }
@@ -582,10 +588,14 @@ impl Startup {
     /// An endpoint runs its tasks on the runtime in which it was bound.
     fn bind_endpoint<T>(
         &self,
+        plane: Plane,
         socket: Socket,
         bind: impl FnOnce(transport::EndpointParts) -> T,
     ) -> T {
-        let _runtime = self.quic.enter();
+        let _runtime = match plane {
+            Plane::Client => self.client_quic.enter(),
+            Plane::Peer => self.peer_quic.enter(),
+        };
         bind(transport::EndpointParts {
             socket,
             clock: Arc::clone(&self.environment.clock),
@@ -600,7 +610,11 @@ fn log_ready(startup: &Startup, addresses: ListenAddresses, took: Duration) {
     startup.metrics.recovery_seconds.set(took.as_secs_f64());
     let ListenAddresses { client, peer } = addresses;
     let config::NodeConfig {
-        id, name, cluster, ..
+        id,
+        name,
+        cluster,
+        threads,
+        ..
     } = &startup.config.node;
-    tracing::info!(broker = %id, name, cluster, %client, %peer, ?took, "broker is ready");
+    tracing::info!(broker = %id, name, cluster, %client, %peer, threads, ?took, "broker is ready");
 }
