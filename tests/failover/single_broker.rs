@@ -11,7 +11,9 @@ const RECEIPTS: usize = 300;
 
 #[quorate_tests::test(full_load)]
 async fn acked_records_survive_kills_of_a_single_broker() {
-    let cluster = ClusterPlan::single().with("storage.segment_bytes", "4MiB");
+    let cluster = ClusterPlan::single()
+        .with("storage.segment_bytes", "4MiB")
+        .with("node.threads", "4");
     let mut broker = cluster.start().await;
     let client = broker.client().await;
     topic::create(&client, 3).await;

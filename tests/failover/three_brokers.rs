@@ -10,7 +10,7 @@ const RECEIPTS: usize = 200;
 #[quorate_tests::test(full_load)]
 async fn acked_records_survive_kills_of_leaders_and_followers() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "4MiB");
-    let mut brokers = plan.start().await;
+    let mut brokers = plan.with("node.threads", "4").start().await;
     let traffic = Traffic::start_at_full_speed(&brokers).await;
     for number in 0..kills() {
         traffic.progress(RECEIPTS).await;

@@ -62,7 +62,8 @@ fn worker_that_exits_fails_the_test() {
 fn faults_cause_no_loss() {
     let home = Home::new();
     // This seed kills its first member after 7.2 s.
-    let (ran, result) = torture(&home, &["--for", "10s", "--seed", "11"]);
+    let arguments = ["--for", "10s", "--seed", "11", "--set", "node.threads=4"];
+    let (ran, result) = torture(&home, &arguments);
     assert_eq!((ran.code, &result["ok"]), (0, &true.into()), "{result}");
     let keys = [
         "event",

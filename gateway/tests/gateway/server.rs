@@ -1,4 +1,5 @@
-//! A broker with real certificates and its gateway, for tests.
+//! A broker with real certificates and its gateway, for tests. Both have the threads of a host
+//! with four cores; the tests of the command cover a gateway with one thread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use quorate_gateway::{
 };
 use quorate_net::memory::MemoryAccount;
 use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker, with_long_timeouts};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// A token of `client/till`, and its SHA-256.
 pub(crate) const TOKEN: &str = "correct-horse";
@@ -37,17 +39,22 @@ impl TestServer {
 
     /// Puts the gateway in front of the cluster of `cluster`, if given, instead of its own broker.
     pub(crate) async fn in_front_of(limits: Limits, cluster: Option<Client>) -> Self {
-        let single = SingleBroker::of_cluster("test").with_setting("node.name", "one");
+        let single = SingleBroker::of_cluster("test")
+            .with_setting("node.name", "one")
+            .with_setting("node.threads", "4");
         let (config, dir) = (single.config(), &single.files.dir);
         let broker = single.start().await;
+
+        let threads = GatewayThreads::start();
         let client = with_long_timeouts(Client::builder())
+            .on_dedicated_runtime()
             .servers(&broker.client_address().to_string())
             .ca_file(&config.tls.peer_ca_file)
             .cert_file(&config.tls.cert_file)
             .key_file(&config.tls.key_file);
         let client = match cluster {
             Some(client) => client,
-            None => client.await.unwrap(),
+            None => threads.spawn(client.into_future()).await.unwrap().unwrap(),
         };
         let host = Arc::new(TestHost(
             TrustDomain::parse("test").unwrap(),
@@ -67,7 +74,10 @@ impl TestServer {
             topics_in_memory: false,
             limits,
         };
-        let gateway = Gateway::start(settings, client, host).await;
+        let gateway = threads
+            .spawn(Gateway::start(settings, client, host))
+            .await
+            .unwrap();
         Self {
             broker,
             gateway: gateway.unwrap(),
@@ -81,6 +91,30 @@ impl TestServer {
     pub(crate) async fn stop(self) {
         self.gateway.close(PATIENCE).await;
         self.broker.drain(PATIENCE).await;
+    }
+}
+
+struct GatewayThreads(Option<Runtime>);
+
+impl GatewayThreads {
+    /// The threads end with the runtime of the test.
+    fn start() -> Handle {
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(2).enable_all().build().unwrap();
+        let handle = runtime.handle().clone();
+
+        let threads = Self(Some(runtime));
+        tokio::spawn(async move {
+            let _threads = threads;
+            std::future::pending::<()>().await;
+        });
+        handle
+    }
+}
+
+impl Drop for GatewayThreads {
+    fn drop(&mut self) {
+        self.0.take().unwrap().shutdown_background();
     }
 }
 
