@@ -1,7 +1,9 @@
-//! In a compacted topic, a key has one partition, whatever the producer asks for.
+//! The partition of a message: one for each key of a compacted topic, and all without a key.
+
+use std::collections::BTreeSet;
 
 use quorate::{ErrorCode, Message, Partitioner};
-use quorate_protocol::partition_of_key;
+use quorate_protocol::{MessageId, partition_of_key};
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -33,5 +35,29 @@ async fn get_finds_every_acknowledged_value() {
         let delivery = sticky.send(message("named").partition(own)).await;
         delivery.unwrap().await.unwrap();
         assert_eq!(value().await, "named");
+    }
+}
+
+#[quorate_tests::test]
+async fn single_messages_reach_all_partitions_and_an_id_only_one() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    client
+        .admin()
+        .create_topic("logs")
+        .partitions(4)
+        .await
+        .unwrap();
+    let producer = client.producer("logs").await.unwrap();
+    let publish = async |message: Message| producer.send(message).await.unwrap().await.unwrap();
+    let with_id = Message::new("once").id(MessageId::new(7));
+    publish(with_id.clone()).await;
+
+    // No batch ever fills. The deadline of the test ends a producer that stays where it is.
+    let mut reached = BTreeSet::new();
+    while reached.len() < 4 {
+        reached.insert(publish(Message::new("line")).await.partition);
+        assert!(publish(with_id.clone()).await.duplicate);
     }
 }

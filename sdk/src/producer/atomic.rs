@@ -135,7 +135,8 @@ impl Producer {
         let state = lane
             .push_atomic(batch.builder, options)
             .map_err(push_error)?;
-        shared.chooser.batch_is_full(batch.partition);
+        shared.end_turn(batch.partition, options.wall_us);
+
         let deliveries = (0..count).map(|index| Delivery::new(Arc::clone(&state), index));
         Ok(deliveries.collect())
     }

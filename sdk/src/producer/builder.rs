@@ -204,7 +204,8 @@ impl ProducerBuilder {
             later_lanes: OnceLock::new(),
             _following: following.clone().drop_guard(),
             chooser: PartitionChooser::new(self.options.partitioner, count, random())
-                .compacted(compacted),
+                .compacted(compacted)
+                .lingering(context.limits.linger),
             timeout: self.options.delivery_timeout,
             message_limit,
             warnings: MessageWarnings::new(),

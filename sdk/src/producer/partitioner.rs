@@ -1,16 +1,29 @@
 //! Chooses the partition of a message.
 //!
 //! Every client must choose in the same way: by [`partition_of_key`]. Without a key, the message
-//! id's 16 bytes are hashed, big-endian as in its text. Without both, one partition is used until
-//! its batch is full.
+//! id's 16 bytes are hashed, big-endian as in its text. Without both, the partitions take
+//! *turns*. A turn ends when a batch is full, or after a short time.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
+use quorate_protocol::internal::micros;
 use quorate_protocol::partition_of_key;
 
 use crate::config::Partitioner;
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
+
+/// The longest turn. It spans many receipts, so few batches end early because of it.
+const TURN_US_MAX: u64 = 50_000;
+
+/// Orders the candidates for the next turn: less is better, and the default is the best.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TurnRank {
+    pub(super) lacks_leader: bool,
+    /// The producer's messages that have no result yet.
+    pub(super) in_flight: u64,
+}
 
 /// Chooses partitions of one topic.
 #[derive(Debug)]
@@ -19,25 +32,36 @@ pub(super) struct PartitionChooser {
     /// The topic is compacted, so only the key decides.
     compacted: bool,
     partitions: AtomicU32,
-    sticky: AtomicU32,
+    /// The partition whose turn it is.
+    current: AtomicU32,
+    /// By the wall clock, which each send reads anyway.
+    turn_began_us: AtomicU64,
+    turn_us: u64,
 }
 
 impl PartitionChooser {
-    /// `start` is the first partition of messages without key and id, so that producers use
-    /// different ones.
+    /// The turns begin at `start`, so that producers use different partitions.
     pub(super) fn new(kind: Partitioner, partitions: u32, start: u32) -> Self {
         let partitions = partitions.max(1);
         Self {
             kind,
             compacted: false,
             partitions: AtomicU32::new(partitions),
-            sticky: AtomicU32::new(start % partitions),
+            current: AtomicU32::new(start % partitions),
+            turn_began_us: AtomicU64::new(0),
+            turn_us: TURN_US_MAX,
         }
     }
 
-    /// The same for a topic that may be compacted.
+    /// This partitioner for a topic that may be compacted.
     pub(super) fn compacted(self, compacted: bool) -> Self {
         Self { compacted, ..self }
+    }
+
+    /// Lets a turn last for as long as a batch lingers.
+    pub(super) fn lingering(self, linger: Duration) -> Self {
+        let turn_us = TURN_US_MAX.max(micros(linger));
+        Self { turn_us, ..self }
     }
 
     /// How many partitions are used.
@@ -76,7 +100,7 @@ impl PartitionChooser {
         Ok(match (self.kind, message.key, message.id) {
             (Partitioner::Hash, Some(key), _) => self.hashed(key),
             (Partitioner::Hash, None, Some(id)) => self.hashed(&id.get().to_be_bytes()),
-            _ => self.sticky.load(Ordering::Relaxed),
+            _ => self.current.load(Ordering::Relaxed),
         })
     }
 
@@ -92,14 +116,47 @@ impl PartitionChooser {
         partition_of_key(bytes, self.partitions())
     }
 
-    /// Moves messages without key and id to the next partition, because the batch of `partition` is
-    /// full.
-    pub(super) fn batch_is_full(&self, partition: u32) {
-        let next = (partition + 1) % self.partitions();
+    /// The partition that this message would go to, if its turn has lasted too long.
+    ///
+    /// Turns of [`Partitioner::Sticky`] have no time limit. They carry ids too, and only the same
+    /// partition recognises a repeated one.
+    #[inline]
+    pub(super) fn expired_turn(&self, message: &MessageRef<'_>, now_us: u64) -> Option<u32> {
+        let is_expired = self.partitions() > 1
+            && matches!(
+                (self.kind, message.key, message.id, message.partition),
+                (Partitioner::Hash, None, None, None)
+            )
+            && now_us.abs_diff(self.turn_began_us.load(Ordering::Relaxed)) > self.turn_us;
+        is_expired.then(|| self.current.load(Ordering::Relaxed))
+    }
+
+    /// If it is the turn of `partition`, passes it to the next one with the best rank. A slow
+    /// partition would otherwise fill the buffers that all of them share.
+    pub(super) fn end_turn(&self, partition: u32, now_us: u64, rank_of: impl Fn(u32) -> TurnRank) {
+        let count = self.partitions();
+        if count == 1 || self.current.load(Ordering::Relaxed) != partition {
+            return;
+        }
+        self.turn_began_us.store(now_us, Ordering::Relaxed);
+
+        let mut next = partition;
+        let mut best = None;
+        for candidate in (1..=count).map(|step| (partition + step) % count) {
+            let rank = rank_of(candidate);
+            if best.is_none_or(|best| rank < best) {
+                next = candidate;
+                best = Some(rank);
+            }
+            if rank == TurnRank::default() {
+                break;
+            }
+        }
+
         // Another thread may have moved on already.
-        let _ = self
-            .sticky
-            .compare_exchange(partition, next, Ordering::Relaxed, Ordering::Relaxed);
+        let _ =
+            self.current
+                .compare_exchange(partition, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
@@ -137,19 +194,75 @@ mod tests {
         let chooser = PartitionChooser::new(Partitioner::Hash, 7, 3);
         let message = Message::new("x").id(MessageId::new(42));
         let first = choose(&chooser, &message).unwrap();
-        chooser.batch_is_full(3);
+        chooser.end_turn(3, 0, |_| TurnRank::default());
         assert_eq!(choose(&chooser, &message).unwrap(), first);
     }
 
     #[test]
-    fn keyless_messages_use_one_partition_until_its_batch_is_full() {
+    fn keyless_messages_use_one_partition_until_its_turn_ends() {
         let chooser = PartitionChooser::new(Partitioner::Hash, 3, 2);
         let at = || choose(&chooser, &Message::new("x")).unwrap();
         assert_eq!((at(), at()), (2, 2));
-        chooser.batch_is_full(2);
+        chooser.end_turn(2, 0, |_| TurnRank::default());
         assert_eq!(at(), 0);
-        chooser.batch_is_full(2);
+        chooser.end_turn(2, 0, |_| TurnRank::default());
         assert_eq!(at(), 0);
+    }
+
+    fn is_expired(chooser: &PartitionChooser, message: &Message, now_us: u64) -> bool {
+        message.with_ref(|message| chooser.expired_turn(message, now_us).is_some())
+    }
+
+    #[test]
+    fn turn_ends_after_its_time_or_a_longer_linger() {
+        let plain = Message::new("x");
+        let began_us = 9_000_000;
+
+        for (linger_ms, turn_us) in [(0, TURN_US_MAX), (2_000, 2_000_000)] {
+            let chooser = PartitionChooser::new(Partitioner::Hash, 3, 0)
+                .lingering(Duration::from_millis(linger_ms));
+            chooser.end_turn(0, began_us, |_| TurnRank::default());
+
+            assert!(!is_expired(&chooser, &plain, began_us + turn_us));
+            assert!(is_expired(&chooser, &plain, began_us + turn_us + 1));
+            // The clock was set back.
+            assert!(is_expired(&chooser, &plain, began_us - turn_us - 1));
+        }
+    }
+
+    #[test]
+    fn time_moves_no_message_with_a_key_or_an_id() {
+        let plain = || Message::new("x");
+        let hash = PartitionChooser::new(Partitioner::Hash, 3, 0);
+        let sticky = PartitionChooser::new(Partitioner::Sticky, 3, 0);
+
+        for message in [
+            plain().key("k"),
+            plain().id(MessageId::new(1)),
+            plain().partition(0),
+        ] {
+            assert!(!is_expired(&hash, &message, u64::MAX));
+            assert!(!is_expired(&sticky, &message, u64::MAX));
+        }
+        assert!(!is_expired(&sticky, &plain(), u64::MAX));
+    }
+
+    #[test]
+    fn turn_skips_slow_partitions_and_those_without_a_leader() {
+        let next = |in_flight: [u64; 4], leaderless: &[u32]| {
+            let chooser = PartitionChooser::new(Partitioner::Hash, 4, 0);
+            chooser.end_turn(0, 0, |partition| TurnRank {
+                lacks_leader: leaderless.contains(&partition),
+                in_flight: in_flight[partition as usize],
+            });
+            choose(&chooser, &Message::new("x")).unwrap()
+        };
+
+        assert_eq!(next([5, 5, 5, 5], &[]), 1);
+        assert_eq!(next([0, 1, 0, 0], &[]), 2);
+        assert_eq!(next([9, 0, 7, 3], &[1]), 3);
+        assert_eq!(next([9, 0, 0, 0], &[1, 2, 3]), 0);
+        assert_eq!(next([0, 0, 0, 0], &[0, 1, 2, 3]), 1);
     }
 
     #[test]

@@ -18,14 +18,14 @@ use crate::producer::batcher::{PushError, PushOptions, Pushed};
 use crate::producer::failures::{BatchCallers, BatchFailure, FailureTotals};
 use crate::producer::lane::{Lane, LaneContext};
 use crate::producer::message_limit::MessageLimit;
-use crate::producer::partitioner::PartitionChooser;
+use crate::producer::partitioner::{PartitionChooser, TurnRank};
 use crate::producer::registry::ProducerOwner;
 use crate::producer::sender;
 use crate::producer::sender::SenderGuard;
 use crate::producer::warnings::{MessageWarnings, header_time};
 use crate::runtime::weak_list::WeakList;
 use crate::telemetry::ClientSpan;
-use crate::topology::Topology;
+use crate::topology::{PartitionRef, Topology};
 
 /// The maximum number of partitions of a topic.
 const PARTITIONS_MAX: usize = 1_024;
@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     pub(super) identity: ProducerGranted,
     /// One per partition that the topic had at first, opened with its first message.
     pub(super) lanes: Box<[OnceLock<Arc<Lane>>]>,
-    /// The same for partitions that were added later.
+    /// The lanes for partitions that were added later.
     pub(super) later_lanes: OnceLock<Box<[OnceLock<Arc<Lane>>]>>,
     /// Ends the task that follows the changes of the topic.
     pub(super) _following: DropGuard,
@@ -227,24 +227,51 @@ impl Shared {
         message: &MessageRef<'_>,
         options: PushOptions,
     ) -> Result<Pushed, PushError> {
+        if let Some(partition) = self.chooser.expired_turn(message, options.wall_us) {
+            self.end_turn(partition, options.wall_us);
+        }
+
         let (partition, cost) = self.check(message).map_err(PushError::Invalid)?;
         let lane = self.lane(partition).map_err(PushError::Invalid)?;
         let pushed = lane.push(message, PushOptions { cost, ..options })?;
+
         // Threads may overwrite each other's count; it need not be exact.
         let since = self.bytes_since_yield.load(Ordering::Relaxed);
         self.bytes_since_yield
             .store(since + cost, Ordering::Relaxed);
         if pushed.filled {
-            self.chooser.batch_is_full(partition);
+            self.end_turn(partition, options.wall_us);
         }
         Ok(pushed)
     }
 
+    /// Moves the messages that may go to any partition away from this one.
+    #[cold]
+    pub(super) fn end_turn(&self, partition: u32, now_us: u64) {
+        self.chooser.end_turn(partition, now_us, |candidate| {
+            let leader = self.context.core.topology.leader(PartitionRef {
+                name: &self.topic,
+                topic: self.context.topic_id,
+                partition: PartitionId::new(candidate),
+            });
+            let lane = self.slot(candidate).and_then(OnceLock::get);
+            TurnRank {
+                lacks_leader: leader.is_none(),
+                in_flight: lane.map_or(0, |lane| lane.in_flight()),
+            }
+        });
+    }
+
+    #[inline]
+    fn slot(&self, partition: u32) -> Option<&OnceLock<Arc<Lane>>> {
+        let slot = usize::try_from(partition).ok()?;
+        self.lanes.get(slot).or_else(|| self.later_slot(slot))
+    }
+
     #[inline]
     pub(super) fn lane(&self, partition: u32) -> Result<&Arc<Lane>> {
-        let slot = usize::try_from(partition).ok();
-        let slot = slot
-            .and_then(|slot| self.lanes.get(slot).or_else(|| self.later_slot(slot)))
+        let slot = self
+            .slot(partition)
             .ok_or_else(|| Error::invalid("no such partition"))?;
         if let Some(lane) = slot.get() {
             return Ok(lane);
