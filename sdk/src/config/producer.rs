@@ -25,7 +25,7 @@ pub enum Compression {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Partitioner {
-    /// By the key. Without a key by the message id, and without both as [`Partitioner::Sticky`].
+    /// By the key. Without a key by the message id, and without both in turns of up to 50 ms.
     #[default]
     Hash,
     /// Uses one partition until its batch is full, then the next one.
@@ -72,7 +72,7 @@ impl ProducerOptions {
         OptionKey::new(
             "linger_us",
             "0",
-            "how long a batch waits for more messages; 0: only if other batches are in flight, until they are answered and it is 0.75 ms old, and on a long link for at most an eighth of the round trip",
+            "how long a batch waits for more messages; 0: only if other batches are in flight, until they are answered and it is 0.4 ms old, and on a long link for at most an eighth of the round trip",
         ),
         OptionKey::new(
             "batch_bytes_max",
@@ -92,7 +92,7 @@ impl ProducerOptions {
         OptionKey::new(
             "partitioner",
             "hash",
-            "`hash`: by key, else by message id; `sticky`: one partition until its batch is full",
+            "`hash`: by key, else by message id, else in turns; `sticky`: one partition until its batch is full",
         ),
         OptionKey::new(
             "delivery_timeout_ms",

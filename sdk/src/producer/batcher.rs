@@ -40,7 +40,10 @@ const LONG_LINK: Duration = Duration::from_millis(8);
 
 /// A batch gathers until it has been open for this time at most. More saves more CPU time, but
 /// delays the median ack.
-const GATHER_MAX: Duration = Duration::from_micros(750);
+const GATHER_MAX: Duration = Duration::from_micros(400);
+/// A timer fires a millisecond or two late, so the first messages of a gathering batch read the
+/// clock. In a larger batch that would cost more than it gains.
+const TIMED_MESSAGES_MAX: u32 = 64;
 
 /// Whether an open batch waits for more messages once no batch is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -196,17 +199,18 @@ impl BatchQueue {
         }
     }
 
-    /// Appends a message. `now` is called only when a batch is opened.
+    /// Appends a message. `now` is called only when a batch is opened or gathers.
     #[inline]
     pub(super) fn push(
         &mut self,
         message: &MessageRef<'_>,
         options: PushOptions,
-        now: impl FnOnce() -> Now,
+        now: impl Fn() -> Now,
     ) -> Result<Pushed, PushError> {
         if let Some(closed) = &self.closed {
             return Err(PushError::Closed(closed.clone()));
         }
+
         let mut filled = false;
         if let Some(open) = &self.open
             && !self.fits(open, message, options)
@@ -214,6 +218,7 @@ impl BatchQueue {
             filled = true;
             self.seal();
         }
+
         let opened = self.open.is_none();
         if opened {
             let builder = BatchBuilder::new(self.capacity.max(options.cost));
@@ -224,6 +229,7 @@ impl BatchQueue {
         let Some(open) = self.open.as_mut() else {
             return Err(PushError::Closed(Error::closed("producer")));
         };
+
         let index = open.builder.record_count();
         let added = if open.reserve(options, &self.budget) {
             open.append(message, options).map_err(PushError::Batch)
@@ -240,9 +246,10 @@ impl BatchQueue {
             }
             return Err(refused);
         }
+
         self.accepted += 1;
         let state = Arc::clone(&open.state);
-        let has_gathered = open.gathering == Gathering::Until(index + 1);
+        let has_gathered = open.has_gathered(index + 1, now);
         if open.builder.len() >= self.limits.bytes_max || options.condition.is_some() {
             filled = true;
             self.seal();
@@ -373,6 +380,7 @@ impl BatchQueue {
         let Some(open) = &mut self.open else {
             return NextBatch::Nothing;
         };
+
         let is_urgent = open.number < self.flush_below || self.closed.is_some();
         let wait = match self.limits.linger {
             _ if is_urgent => Some(Duration::ZERO),
@@ -386,6 +394,7 @@ impl BatchQueue {
         let Some(wait) = wait else {
             return NextBatch::Nothing;
         };
+
         let due = open.opened.saturating_add(wait);
         if !wait.is_zero() && now < due {
             return NextBatch::At(due);
@@ -500,6 +509,16 @@ impl PendingBatch {
             Gathering::Until(wanted) if count < wanted => GATHER_MAX,
             _ => Duration::ZERO,
         }
+    }
+
+    /// Whether the message that brings it to `count` ends its gathering.
+    #[inline]
+    fn has_gathered(&self, count: u32, now: impl Fn() -> Now) -> bool {
+        let Gathering::Until(wanted) = self.gathering else {
+            return false;
+        };
+        count == wanted
+            || (count <= TIMED_MESSAGES_MAX && now().monotonic >= self.opened + GATHER_MAX)
     }
 
     /// Either all messages of a batch have an id, each a different one, or none has.

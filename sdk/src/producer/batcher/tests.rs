@@ -122,6 +122,27 @@ fn gathering_ends_at_its_time_or_a_flush() {
 }
 
 #[test]
+fn late_message_ends_the_gathering_of_a_small_batch() {
+    let message = Message::new("a");
+    let wakes = |position: u32, age: Duration| {
+        let mut queue = queue(1 << 20, Duration::ZERO);
+        for (count, idle) in [(2, true), (position - 1, false)] {
+            for _ in 0..count {
+                push_at(&mut queue, &message, SECOND);
+            }
+            queue.next(SECOND, idle);
+        }
+        assert!(matches!(queue.next(SECOND, true), NextBatch::At(_)));
+        push_at(&mut queue, &message, SECOND + age).wake
+    };
+
+    assert!(!wakes(2, GATHER_MAX - Duration::from_nanos(1)));
+    assert!(wakes(2, GATHER_MAX));
+    assert!(wakes(TIMED_MESSAGES_MAX, GATHER_MAX));
+    assert!(!wakes(TIMED_MESSAGES_MAX + 1, GATHER_MAX));
+}
+
+#[test]
 fn single_message_after_a_burst_does_not_gather() {
     let mut queue = gathering_queue();
     assert_eq!(records(queue.next(2 * SECOND, true)), Some(1));
