@@ -137,7 +137,8 @@ impl PartitionUse {
     /// The credit that would fill the window, if that is worth a frame.
     fn wanted(&self, window: usize) -> usize {
         let free = window.saturating_sub(self.buffered + self.credit);
-        let is_worth = self.buffered == 0 || free >= window / STEPS;
+        // A live partition empties its buffer after each batch, and has nearly all its credit left.
+        let is_worth = (self.is_behind && self.buffered == 0) || free >= window / STEPS;
         if is_worth && self.broker.is_some() {
             free
         } else {

@@ -12,6 +12,8 @@ use crate::consumer::queue::SubscriptionSignals;
 use crate::runtime::client_runtime::ClientRuntime;
 
 const SHARE: usize = 1 << 16;
+/// Records that take more than one step of credit, and less than the share.
+const STEP_RECORDS: u64 = 4_000;
 
 fn feed() -> Feed {
     let signals = Arc::new(SubscriptionSignals::default());
@@ -154,7 +156,7 @@ fn credit_grows_when_records_are_left_out() {
         key: Some(Blob::new("a").unwrap()),
         ..RecordFilter::default()
     });
-    let batch = batch(0, 3, 1);
+    let batch = batch(0, STEP_RECORDS, 1);
     take(&mut feed, std::slice::from_ref(&batch));
     let grant = feed.grant().unwrap();
     assert_eq!(
@@ -249,7 +251,7 @@ fn confirmed_end_outranks_an_older_high_watermark() {
 fn credit_grows_when_records_are_read() {
     let mut feed = feed();
     feed.progress.granted = SHARE as u64;
-    let batch = batch(0, 3, 1);
+    let batch = batch(0, STEP_RECORDS, 1);
     let len = batch.len();
     take(&mut feed, std::slice::from_ref(&batch));
     assert!(feed.grant().is_none());

@@ -71,6 +71,20 @@ fn caught_up_partition_does_not_wait_for_a_backlog() {
 }
 
 #[test]
+fn caught_up_partition_gets_credit_in_steps() {
+    let shares = open(&Prefetch::new(4 * MIB), 1, BrokerId::new(1), false);
+    let credit_after = |batch| {
+        assert!(send(&shares[0], batch));
+        shares[0].release(batch);
+        shares[0].credit()
+    };
+
+    let below_step = 4 * MIB / STEPS - 1;
+    assert_eq!(credit_after(below_step), 4 * MIB - below_step);
+    assert_eq!(credit_after(1), 4 * MIB);
+}
+
+#[test]
 fn only_partition_with_a_backlog_gets_the_whole_prefetch() {
     let shares = open(&Prefetch::new(4 * MIB), 48, BrokerId::new(1), false);
     shares[7].set_behind(true);
