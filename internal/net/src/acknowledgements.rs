@@ -8,7 +8,7 @@ use quinn::{AckFrequencyConfig, VarInt};
 const PACKETS: u32 = 9;
 /// Maximum ACK delay.
 const DELAY: Duration = Duration::from_millis(5);
-/// The same two between a client and a broker.
+/// The packets per acknowledgement between a client and a broker.
 const CLIENT_PACKETS: u32 = 4;
 const CLIENT_DELAY: Duration = Duration::from_millis(25);
 
@@ -23,9 +23,9 @@ pub fn acknowledgements() -> AckFrequencyConfig {
     config
 }
 
-/// The same between a client and a broker, where the answer to a packet can carry its
-/// acknowledgement. The delay covers the receipt of a busy broker. It must seldom stall a sender,
-/// so a few packets are enough for an acknowledgement.
+/// The frequency of acknowledgements between a client and a broker, where the answer to a packet
+/// can carry its acknowledgement. The delay covers the receipt of a busy broker. It must seldom
+/// stall a sender, so a few packets are enough for an acknowledgement.
 pub fn client_acknowledgements() -> AckFrequencyConfig {
     let mut config = AckFrequencyConfig::default();
     config
