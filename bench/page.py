@@ -72,6 +72,9 @@ def measured(table: Table, results: Results) -> list[tuple[Row, Result]]:
 
 
 def table_text(table: Table, results: Results) -> str:
+    if not measured(table, results):
+        return "These workloads were not measured in this run.\n"
+
     ratio = "ratio" if table is SHAPES else "Quorate's speed, other = 1"
     isolated = f"python3 bench/isolated.py --mtu {table.mtu}{' --veth' if table.veth else ''}"
     text = [
@@ -98,6 +101,7 @@ def plot(results: Results) -> str:
         for name, other in results[row.name]["others"].items()
     ]
     bottom = 24 * len(bars) + 10
+    width = max([960, *(x(high) + 50 for _, (_, _, high) in bars)])
     parts = []
     for tick in (0.1, 0.3, 1, 3, 10, 30, 100):
         parts.append(f'<path d="M{x(tick)} 5V{bottom}" stroke="#bbb"/>')
@@ -114,7 +118,7 @@ def plot(results: Results) -> str:
     caption = "Quorate's speed; the other broker = 1"
     parts.append(f'<text x="{x(3)}" y="{bottom + 35}" text-anchor="middle">{caption}</text>')
     return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 960 {bottom + 45}" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {bottom + 45}" '
         'font-family="sans-serif" font-size="13">\n'
         '<rect width="100%" height="100%" fill="white"/>\n' + "\n".join(parts) + "\n</svg>\n"
     )

@@ -1,21 +1,24 @@
 """Measures this machine, and rewrites the performance page and the figures of the README.
 
-Usage: python3 bench/results.py [--trial] [--pairs N] QUORATE [ROW]...
+Usage: python3 bench/results.py [--trial] [--pairs N] [--minutes N] QUORATE [ROW]...
        python3 bench/results.py --pages
 
 QUORATE is a build of the profile `dist` with the feature `rivals`. `rabbitmq-server` and
 `nats-server` must be on the PATH, and the machine must be idle.
 
 A ROW is the name of a row or a table in bench/rows.py. The default is all rows. Each result is
-saved in bench/results.json as soon as it is measured. The other rows keep theirs only if they are
-from the same version, profile and machine.
+saved in bench/results.json as soon as it is measured. A run of all rows keeps no earlier result.
+If rows are named, the others keep theirs only if they are from the same file QUORATE and the same
+machine. With `--minutes`, the rows that have not finished within that time are left out.
 
 A row has five pairs of runs, or as many as `--pairs` says. With `--trial` it has one, any profile
 is accepted, and nothing is saved. `--pages` rewrites the pages from the saved results.
 """
 
 import argparse
+import hashlib
 import json
+import math
 import os
 import re
 import subprocess
@@ -35,16 +38,21 @@ PAIRS = 5
 COMMAND_S_MAX = 600
 
 
-def bench(runner: Runner, arguments: str) -> Json:
+def bench(runner: Runner, arguments: str, deadline: float) -> Json:
+    seconds = min(COMMAND_S_MAX, deadline - time.monotonic())
+    if seconds <= 0:
+        raise CommandError("the time of --minutes is over")
+
     with runner.start(f"bench {arguments}") as process:
         try:
-            output, _ = process.communicate(timeout=COMMAND_S_MAX)
+            output, _ = process.communicate(timeout=seconds)
         except subprocess.TimeoutExpired:
-            raise CommandError(f"no result within {COMMAND_S_MAX} s") from None
+            raise CommandError(f"no result within {seconds:.0f} s") from None
         finally:
             process.terminate()
     if process.returncode != 0:
         raise CommandError(f"exit status {process.returncode}")
+
     report: Json = json.loads(output)
     for rival in report.get("rivals") or []:
         for fault in ("errors", "lost", "duplicates"):
@@ -97,10 +105,12 @@ def against_rivals(report: Json, metric: Metric) -> dict[str, Other]:
 
 
 @cache
-def alternate(runner: Runner, mtu: int, commands: tuple[str, ...], pairs: int) -> list[list[Json]]:
+def alternate(
+    runner: Runner, mtu: int, commands: tuple[str, ...], pairs: int, deadline: float
+) -> list[list[Json]]:
     """The reports of each round. Rows that differ only in their metric share them."""
     set_mtu(mtu)
-    return [[bench(runner, command) for command in commands] for _ in range(pairs)]
+    return [[bench(runner, command, deadline) for command in commands] for _ in range(pairs)]
 
 
 def repeated(report: Json, metric: Metric) -> list[float]:
@@ -121,13 +131,23 @@ def command_of(table: Table, row: Row) -> str:
     return table.command(f"{row.arguments} {row.change}".strip()) + against
 
 
-def measure(runner: Runner, table: Table, row: Row, pairs: int) -> Result:
+@cache
+def digest(program: str) -> str:
+    """Tells apart the builds between two releases, which have the same version."""
+    return hashlib.sha256(Path(program).read_bytes()).hexdigest()[:16]
+
+
+def have_same_origin(one: Result, other: Result) -> bool:
+    return one["program"] == other["program"] and page.origin(one) == page.origin(other)
+
+
+def measure(runner: Runner, table: Table, row: Row, pairs: int, deadline: float) -> Result:
     command, metric = command_of(table, row), row.metric
     link = use_veth(table.mtu) if table.veth else []
 
     def rounds(count: int, *commands: str) -> list[list[Json]]:
         linked = tuple(" ".join([one, *link]) for one in commands)
-        return alternate(runner, table.mtu, linked, count)
+        return alternate(runner, table.mtu, linked, count, deadline)
 
     if row.against:
         # One command alternates the brokers, and starts their servers once.
@@ -143,12 +163,14 @@ def measure(runner: Runner, table: Table, row: Row, pairs: int) -> Result:
         if row.change:
             unchanged = [value(one[-1], row.unchanged or metric) for one in reports]
             others["unchanged"] = against_itself(values, unchanged)
+
     host, tool = report["host"], report["tool"]
     return Result(
         command=command,
         mtu=table.mtu,
         machine=f"{host['cores']} cores of {host['cpu']}, {host['fs']}",
         build=f"Quorate {tool['version']}, profile `{tool['cargo_profile']}`",
+        program=digest(runner.program),
         runs=pairs,
         value=spread(values),
         others=others,
@@ -184,9 +206,11 @@ def main() -> None:
     if sys.argv[1:] == ["--pages"]:
         page.write(load() or sys.exit("no saved result belongs to a row of bench/rows.py"))
         return
+
     parser = argparse.ArgumentParser(usage=__doc__)
     parser.add_argument("--trial", action="store_true")
     parser.add_argument("--pairs", type=int, choices=range(1, 101), default=PAIRS, metavar="N")
+    parser.add_argument("--minutes", type=float, default=math.inf, metavar="N")
     parser.add_argument("quorate")
     parser.add_argument("rows", nargs="*")
     arguments = parser.parse_args()
@@ -194,29 +218,35 @@ def main() -> None:
     if os.getpid() != 1:
         isolated = str(Path(__file__).with_name("isolated.py"))
         os.execv(sys.executable, [sys.executable, isolated, sys.executable, *sys.argv])
-    results, failed = load(), []
+
+    deadline = time.monotonic() + 60 * arguments.minutes
+    pairs = 1 if arguments.trial else arguments.pairs
+    results = load() if arguments.rows else {}
+    failed = []
     with temporary_runner(arguments.quorate, echo=True) as runner:
         tool = runner.bench("pub --nodes 1 --rate 10 --warmup 0s --duration 100ms")["tool"]
         if tool["cargo_profile"] != "dist" and not arguments.trial:
             sys.exit(f"the build has the profile `{tool['cargo_profile']}`; use --profile dist")
+
         for table, row in chosen:
             began = time.monotonic()
             try:
-                result = measure(runner, table, row, 1 if arguments.trial else arguments.pairs)
+                result = measure(runner, table, row, pairs, deadline)
             except CommandError as error:
                 failed.append(row.name)
                 seconds = time.monotonic() - began
                 print(f"{row.name} FAILED after {seconds:.0f} s: {error}", flush=True)
                 continue
-            origin = page.origin(result)
-            results = {name: one for name, one in results.items() if page.origin(one) == origin}
+
+            results = {name: one for name, one in results.items() if have_same_origin(one, result)}
             results[row.name] = result
             if not arguments.trial:
                 save(results)
             shown = "\n".join(page.lines(row, result))
             print(f"{row.name} took {time.monotonic() - began:.0f} s\n{shown}", flush=True)
+
     if failed:
-        sys.exit(f"these rows keep their earlier results, if they have any: {' '.join(failed)}")
+        sys.exit(f"these rows were not measured; name them to try again: {' '.join(failed)}")
 
 
 if __name__ == "__main__":

@@ -36,6 +36,7 @@ RIVALS = {
     "rabbitmq": Rival("RabbitMQ quorum queue", True, (4, 2)),
     "rabbitmq:stream": Rival("RabbitMQ stream", False, (4, 2)),
     "nats": Rival("NATS", False, (2, 15)),
+    "nats:fsync": Rival("NATS", True, (2, 15)),
 }
 
 
@@ -92,6 +93,7 @@ class Result(TypedDict):
     mtu: int
     machine: str
     build: str
+    program: str
     runs: int
     value: list[float]
     others: dict[str, Other]
