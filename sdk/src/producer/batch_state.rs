@@ -215,6 +215,7 @@ impl BatchState {
             Settled::Failed(error) => Settled::Failed(error.in_topic(&self.destination.topic)),
             settled => settled,
         };
+
         let (wakers, tags) = {
             let mut progress = self.progress.lock();
             if progress.settled.is_some() {
@@ -228,6 +229,7 @@ impl BatchState {
             let wakers = std::mem::take(&mut progress.wakers);
             (wakers, std::mem::take(&mut progress.tags))
         };
+
         let destination = &self.destination;
         wakers.into_iter().flatten().for_each(Waker::wake);
         if !tags.is_empty()
@@ -255,6 +257,7 @@ impl BatchState {
         progress.known.extend(known);
         progress.known.sort_unstable();
         self.end_spans(&mut progress);
+
         // The slots stay: each delivery that continues waiting uses its own again.
         let wakers: Vec<_> = progress
             .wakers

@@ -160,6 +160,7 @@ impl ProducerBuilder {
             ),
             None => None,
         };
+
         let topic = core.topic_now(&self.topic, true).await?;
         let request = InitProducer {
             name: name.clone(),
@@ -167,6 +168,7 @@ impl ProducerBuilder {
         };
         let identity = core.init_producer(&request).await?;
         let link = core.pool.any_in_time().await?;
+
         let batch_bytes_max = self.options.batch_bytes_max.min(link.batch_bytes_max());
         let budget = ProducerBudget::new(self.options.in_flight_bytes_max, &core.budget);
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
@@ -193,6 +195,7 @@ impl ProducerBuilder {
             core,
             budget,
         };
+
         let in_flight = context.budget.total();
         let message_limit = MessageLimit::new(&topic.settings, link.batch_bytes_max(), in_flight);
         let following = context.cancel.child_token();
@@ -215,6 +218,7 @@ impl ProducerBuilder {
             context,
             client: self.keeps_client.then(|| Arc::clone(&self.owner)),
         }));
+
         self.owner.producers().lock().add(&opened.shared);
         follow_topic(&*self.owner, &opened, following);
         Ok(opened)

@@ -498,8 +498,10 @@ impl Lane {
             messages,
             error: error.clone(),
         });
+
         let in_topic = error.clone().in_topic(&self.destination.topic);
-        let (failures, now) = (&self.context.failures, core.clock.monotonic());
+        let failures = &self.context.failures;
+        let now = core.clock.monotonic();
         let mut failure = failures.record(state.take_callers(), messages, in_topic, now);
         if self.queue.lock().is_closed_by_application() {
             // The application may have dropped every handle that could report the failure.
@@ -511,6 +513,7 @@ impl Lane {
             // Nothing shows whether the program looks at the status in a report.
             failure.log_unread();
         }
+
         state.set_failure(failure);
         state.settle(Settled::Failed(error.clone()));
     }

@@ -87,6 +87,7 @@ impl Producer {
             drop(shared.context.budget.reserve(overdraft).await?);
             shared.overdraft.store(0, Ordering::Relaxed);
         }
+
         let producer = self.for_current_caller();
         let mut messages = pin!(messages);
         let mut runs: VecDeque<BatchRun> = VecDeque::new();
@@ -128,6 +129,7 @@ impl Producer {
                 runs.pop_front();
             }
         }
+
         for run in runs {
             run.first.batch_delivery().await?;
             let first = run.first.await?;

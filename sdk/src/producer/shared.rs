@@ -318,6 +318,7 @@ impl Shared {
         );
         let lane = Lane::new(self.context.clone(), destination, self.identity);
         let lane = Arc::new(lane);
+
         self.all_lanes.add(&lane);
         if let Some(warning) = &self.context.core.exit_warning {
             warning.add(&lane);
@@ -325,6 +326,7 @@ impl Shared {
         if self.is_closed() {
             lane.close(Error::closed("producer"));
         }
+
         // `send` may be called from a thread outside the client's executor.
         let core = &self.context.core;
         let serving = sender::run(SenderGuard::new(Arc::clone(&lane)));

@@ -176,6 +176,7 @@ impl<M: StateMachine> Replica<M> {
         if self.raw.raft.leader_id == INVALID_ID && self.tick_vote_wait() {
             return;
         }
+
         if self.is_election_due() {
             let waited = u64::from(self.campaign_rank.waited_ticks.0);
             let is_unfit = self.machine.is_damaged() || !self.machine.serves_clients();
@@ -191,6 +192,7 @@ impl<M: StateMachine> Replica<M> {
         } else if self.raw.raft.leader_id != INVALID_ID {
             self.campaign_rank = CampaignRank::default();
         }
+
         if !self.waits_for_disk_to_elect() {
             self.raw.tick();
         }

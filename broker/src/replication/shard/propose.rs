@@ -98,6 +98,7 @@ impl<M: StateMachine> Replica<M> {
         if self.waiting.is_empty() || !self.is_open() {
             return Ok(());
         }
+
         let mut slot = self.next_slot(now);
         let mut entries = Vec::new();
         let mut early = Vec::new();
@@ -141,6 +142,7 @@ impl<M: StateMachine> Replica<M> {
                 Admission::Answer(reply) => responder.settle(Ok(reply)),
             }
         }
+
         self.append(entries)?;
         for (index, reply, responder) in early {
             self.tickets.settle_early(index, reply, responder);

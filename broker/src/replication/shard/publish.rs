@@ -68,13 +68,16 @@ impl<M: StateMachine> Replica<M> {
                 self.machine.committed_elsewhere(end);
             }
         }
+
         self.tickets
             .release_flushed(committed.max(self.persisted_index()));
         self.tickets.settle_committed(committed);
         self.applying.send_replies();
         self.reads.serve(self.applying.index());
+
         let at_once = M::FOLLOWERS_APPLY_AT_ONCE || self.machine.followers_have_readers();
         self.raw.skip_bcast_commit(!at_once);
+
         let status = self.group_status();
         self.status.send_if_modified(|old| {
             let changed = *old != status;

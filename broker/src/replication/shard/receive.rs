@@ -30,6 +30,7 @@ impl<M: StateMachine> Replica<M> {
             ScreenResult::Halt(why) => return Err(Halt::Broken(why.to_owned())),
             ScreenResult::Pass => {}
         }
+
         self.peers
             .note_heard(message.from, self.ticks, &self.membership);
         match message.body {
@@ -46,6 +47,7 @@ impl<M: StateMachine> Replica<M> {
             PeerBody::ForgetfulVote => self.may_have_lost = true,
             _ => {}
         }
+
         let mut staged = Vec::with_capacity(entries.len());
         for entry in entries {
             staged.push(self.stage(entry)?);

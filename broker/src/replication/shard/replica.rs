@@ -183,6 +183,7 @@ impl<M: StateMachine> Replica<M> {
         let term = self.term();
         self.machine
             .role_changed(RaftRole::Follower, term, false, None);
+
         for (_, responder) in self.waiting.drain(..) {
             responder.settle(Err(error));
         }
@@ -195,6 +196,7 @@ impl<M: StateMachine> Replica<M> {
         });
         self.tickets.lose_change();
         self.reads.fail(error);
+
         self.status.send_modify(|status| {
             status.role = RaftRole::Follower;
             status.leader = None;

@@ -45,6 +45,7 @@ pub(crate) async fn serve(
     if let Ok(id) = u64::try_from(params.member.get()) {
         session.check_owner(ProducerId::new(id)).await?;
     }
+
     let accept = StreamAccept {
         start: Offset::ZERO,
         log_start: Offset::ZERO,
@@ -52,6 +53,7 @@ pub(crate) async fn serve(
         credit: Credit::new(0),
     };
     stream.send(&accept).await?;
+
     let join = tokio::time::timeout(JOIN_TIMEOUT, Box::pin(receive_join(session, stream))).await;
     let join = join.map_err(|_| {
         let detail = "the member did not say what it consumes";
@@ -60,6 +62,7 @@ pub(crate) async fn serve(
     let Some((client, join)) = join? else {
         return Ok(());
     };
+
     let check = || {
         session.service().metadata().check_fence()?;
         let topics = join.topics.iter();
@@ -71,6 +74,7 @@ pub(crate) async fn serve(
         Ok(grants) => grants,
         Err(refusal) => return end(stream, &refusal).await,
     };
+
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
     let process = client.process.clone();
