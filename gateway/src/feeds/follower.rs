@@ -3,7 +3,7 @@
 //!
 //! | [`RecordSource`] | becomes | when |
 //! |---|---|---|
-//! | `Log` | `Ring` | the ring holds every record from the follower's positions on |
+//! | `Log` | `Ring` | the ring holds every record from the follower's positions on, and all of its history |
 //! | `Log` | `Paused` | the subscriber accepts no data, or other readers wait for memory |
 //! | `Ring` | `Paused` | the ring has dropped the follower's next entry |
 //! | `Paused` | `Log` | there is space for output |
@@ -13,6 +13,8 @@
 //! * In each partition, each record is either written once, in order, or reported as missing. The
 //!   log and the ring overlap, so everything passes `Positions::take`, which drops what the
 //!   follower has had.
+//! * `caught_up` follows every record that was committed when the follower started. The ring may
+//!   lag the topic, so its end alone does not show that.
 //! * The index of a follower is never beyond the end of the ring, where it would skip entries.
 //! * A follower that is ordered by time keeps its source: the ring is in the order of arrival.
 
@@ -95,6 +97,8 @@ pub(crate) struct Follower {
     source: RecordSource,
     /// The follower has started with history and has not reported yet that it has caught up.
     catching_up: bool,
+    /// The end of the topic at the start. Empty without history, and if it is ordered by time.
+    history_end: Positions,
     /// The follower has reached the end of the topic once. From then on the limit on waiting events
     /// applies.
     was_at_end: bool,
@@ -134,12 +138,14 @@ impl Follower {
             );
             return Err(Problem::of(ErrorCode::TOPIC_MISMATCH, detail));
         }
+
         let follows_added = start.follows_added();
         if let Some(wait) = ordered_within {
             let mut follower = Self::start_ordered(feeds, listener, format, start, wait).await?;
             follower.next.follow_added(follows_added);
             return Ok(follower);
         }
+
         let (mut next, reader) = match start {
             FollowStart::At(Start::Latest, partitions) => {
                 (feeds.tails(&listener.feed, &partitions).await?, None)
@@ -155,12 +161,17 @@ impl Follower {
             }
         };
         next.follow_added(follows_added);
+
         let mut follower = Self {
             feeds: Arc::clone(feeds),
             format,
             listener,
             next,
             catching_up: reader.is_some(),
+            history_end: reader
+                .as_ref()
+                .map(HistorySubscription::end)
+                .unwrap_or_default(),
             source: reader.map_or(RecordSource::Paused, |reader| RecordSource::Log {
                 log: HistoryReader::Open(Box::new(reader)),
                 read: 0,
@@ -198,6 +209,7 @@ impl Follower {
             next: resumed.unwrap_or_else(|| reader.position()),
             source: RecordSource::Ordered(Box::new(reader)),
             catching_up,
+            history_end: Positions::default(),
             was_at_end: false,
         })
     }
@@ -321,11 +333,18 @@ impl Follower {
         // With a busy topic the log is never pending, so the ring is also tried in between.
         *read = read.wrapping_add(1);
         let look = read.is_multiple_of(RING_CHECK_INTERVAL);
-        let item = match log.poll_next(cx) {
-            Poll::Ready(item) => item,
-            Poll::Pending if self.switch_to_ring() => return WriteProgress::More,
-            Poll::Pending => return WriteProgress::UpToDate,
+        let Poll::Ready(item) = log.poll_next(cx) else {
+            // No event moves the positions past records that have expired or were compacted.
+            if let Some(end) = log.position_at_end() {
+                self.next.skip_to(&end);
+            }
+            return if self.switch_to_ring() {
+                WriteProgress::More
+            } else {
+                WriteProgress::UpToDate
+            };
         };
+
         let progress = self.write_item(item, writer, out);
         if look && matches!(progress, WriteProgress::More) {
             self.switch_to_ring();
@@ -405,17 +424,30 @@ impl Follower {
 
     /// Continues with the ring if no record is missing there; returns whether it did.
     fn switch_to_ring(&mut self) -> bool {
-        let index = self.listener.feed.state().ring.start_index(&self.next);
-        if let Some(index) = index {
-            self.source = RecordSource::Ring(index);
-            self.was_at_end = true;
+        let state = self.listener.feed.state();
+        let Some(index) = state.ring.start_index(&self.next) else {
+            return false;
+        };
+
+        let ring_end = state.ring.end_positions();
+        let is_only_in_log =
+            |(partition, end)| self.next.wants(partition, end) && ring_end.wants(partition, end);
+        if self.history_end.iter().any(is_only_in_log) {
+            return false;
         }
-        index.is_some()
+
+        self.source = RecordSource::Ring(index);
+        self.was_at_end = true;
+        true
     }
 
     /// Whether more events wait for the subscriber than `limit` allows. Always `false` before the
     /// follower has reached the end of the topic, and if it is ordered by time.
     pub(crate) fn is_lagging(&self, limit: QueueLimit) -> bool {
+        if !self.next.is_at_or_after(&self.history_end) {
+            return false;
+        }
+
         match self.source {
             RecordSource::Ring(index) => {
                 let state = self.listener.feed.state();

@@ -31,7 +31,8 @@ const ALL_READERS: Holder = Holder {
 };
 /// How long a reader keeps its memory after its first record while others wait.
 const TURN_TIME: Duration = Duration::from_millis(500);
-/// The same for a reader that gets no record, for example because a partition has no leader.
+/// Replaces `TURN_TIME` for a reader that gets no record, for example because a partition has no
+/// leader.
 const EMPTY_TURN_TIME: Duration = Duration::from_secs(10);
 
 /// A subscription that reads the history of one topic.
@@ -124,6 +125,11 @@ impl HistorySubscription {
     pub(super) fn position(&self) -> Positions {
         Positions::new(&self.records.position())
     }
+
+    /// The positions after the committed records.
+    pub(super) fn end(&self) -> Positions {
+        Positions::new(&self.records.high_watermarks())
+    }
 }
 
 impl HistoryReader {
@@ -135,6 +141,14 @@ impl HistoryReader {
         Self::Opening(Box::pin(async move {
             HistorySubscription::resume(&feeds, &feed, &next).await
         }))
+    }
+
+    /// The reader's positions, if it has passed all committed records.
+    pub(super) fn position_at_end(&self) -> Option<Positions> {
+        match self {
+            Self::Open(reader) if reader.records.lag() == 0 => Some(reader.position()),
+            Self::Open(_) | Self::Opening(_) => None,
+        }
     }
 
     /// Ready when the reader has to give its memory to others.

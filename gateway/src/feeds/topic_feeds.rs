@@ -58,6 +58,8 @@ pub(crate) struct TopicFeeds {
     stop: CancellationToken,
     feeds_by_topic: Mutex<FeedMap>,
     listeners_max: Option<u32>,
+    /// Held from counting the listeners of a topic until one is added.
+    admission: Mutex<()>,
     /// Permits to read history.
     pub(super) history_readers: Arc<Semaphore>,
     /// Permits for followers that are ordered by time.
@@ -85,6 +87,7 @@ impl TopicFeeds {
             stop: stop.clone(),
             feeds_by_topic: Mutex::default(),
             listeners_max: limits.subscribers_per_topic_max,
+            admission: Mutex::default(),
             history_readers: Arc::new(Semaphore::new(HISTORY_READERS_MAX)),
             ordered_readers: Arc::new(Semaphore::new(ORDERED_READERS_MAX)),
             sockets: Arc::new(Semaphore::new(sockets.min(Semaphore::MAX_PERMITS))),
@@ -121,6 +124,8 @@ impl TopicFeeds {
     ) -> Result<FeedListener, Problem> {
         loop {
             let feed = self.feed(topic, format).await?;
+
+            let _admission = self.admission.lock();
             if let Some(max) = self
                 .listeners_max
                 .filter(|max| self.listeners(topic) >= *max)
@@ -349,3 +354,6 @@ fn poll_records(
     };
     Poll::Ready((records, end))
 }
+
+#[cfg(test)]
+mod tests;

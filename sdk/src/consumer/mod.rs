@@ -294,6 +294,16 @@ impl Subscription {
         self.merged.lag()
     }
 
+    /// The first uncommitted offset of each partition whose broker has reported it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn high_watermarks(&self) -> BTreeMap<PartitionId, Offset> {
+        let queues = self.merged.readers.iter().map(|reader| &reader.queue);
+        queues
+            .filter_map(|queue| Some((queue.id, queue.high_watermark()?)))
+            .collect()
+    }
+
     /// Returns a future that is ready once every committed record has been returned by `next`.
     /// Cancel-safe.
     ///
