@@ -4,7 +4,6 @@ import os
 import signal
 import socket
 import sys
-import tomllib
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -52,12 +51,9 @@ class Shop:
         self._start_workers()
 
     def _start_web(self) -> None:
-        topics = tomllib.loads((SOURCE / "cluster.toml").read_text())["topic"]
-        (orders,) = (topic for topic in topics if topic["name"] == "orders")
         feed = {
             "QUORATE_GATEWAY_URL": ",".join(self.cluster.gateways),
             "SHOP_PAGE_TOKEN": self.tokens["page"].read_text(),
-            "SHOP_PARTITIONS": str(orders["partitions"]),
         }
         listener = self._listener.fileno()
         command = [sys.executable, "-m", "uvicorn", "--fd", str(listener), "orders.web:app"]

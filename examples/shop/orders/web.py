@@ -66,7 +66,6 @@ async def feed() -> dict[str, object]:
     return {
         "gateways": os.environ["QUORATE_GATEWAY_URL"].split(","),
         "token": os.environ["SHOP_PAGE_TOKEN"],
-        "partitions": int(os.environ["SHOP_PARTITIONS"]),
     }
 
 

@@ -1,7 +1,7 @@
 // Follows a topic over a WebSocket. After a lost connection it continues at the next gateway, and
 // neither misses nor repeats a record.
 
-/** @typedef {{ gateways: string[], token: string, partitions: number }} Feed */
+/** @typedef {{ gateways: string[], token: string }} Feed */
 
 /**
  * @template Payload
@@ -10,23 +10,21 @@
  * @param {(payload: Payload) => void} onRecord
  * @param {(state: 'live' | 'connecting') => void} onState
  */
-export async function follow({ gateways, token, partitions }, topic, onRecord, onState) {
-  const positions = Array.from({ length: partitions }, () => 'earliest');
+export async function follow({ gateways, token }, topic, onRecord, onState) {
+  /** @type {Record<string, number>} The next offset of each partition; 0 if it is missing. */
+  const resume = {};
   for (let attempt = 0; ; attempt++) {
     const gateway = gateways[attempt % gateways.length].replace('https:', 'wss:');
     const socket = new WebSocket(`${gateway}/v1/ws`, ['quorate', `bearer.${token}`]);
-    socket.onopen = () => {
-      for (const [partition, from] of positions.entries()) {
-        const request = { type: 'subscribe', client_id: `p${partition}`, topic, partitions: [partition], from };
-        socket.send(JSON.stringify(request));
-      }
-      onState('live');
-    };
+    socket.onopen = () => socket.send(JSON.stringify({ type: 'subscribe', client_id: 'page', topic, resume }));
     socket.onmessage = ({ data }) => {
       const reply = JSON.parse(data);
       if (reply.type === 'event') {
-        positions[reply.partition] = `offset:${reply.offset + 1}`;
-        onRecord(reply.message.payload);
+        resume[reply.partition] = reply.offset + 1;
+        // A redrive of dead letters publishes copies, which are meant for one group.
+        if (!reply.headers?.['quorate-redrive']) onRecord(reply.message.payload);
+      } else if (reply.msg === 'caught_up') {
+        onState('live');
       } else if (reply.type === 'error') {
         console.warn(reply.error.message);
         socket.close();

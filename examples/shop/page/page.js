@@ -23,8 +23,6 @@ function showEvent({ order, status, email, apples, cents }) {
     eventCells.set(order, cell);
   }
 
-  // A redrive of dead letters publishes copies. Other groups skip them, but a subscriber gets them.
-  if (cell.getElementsByClassName(status).length > 0) return;
   cell.append(Object.assign(document.createElement('span'), { className: status, textContent: status }));
 }
 

@@ -40,6 +40,15 @@ impl LastEventId {
     }
 }
 
+impl From<Positions> for LastEventId {
+    fn from(next: Positions) -> Self {
+        Self {
+            topic_hash: None,
+            next,
+        }
+    }
+}
+
 impl FromStr for LastEventId {
     type Err = String;
 

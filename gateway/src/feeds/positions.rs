@@ -29,6 +29,34 @@ impl Positions {
         positions
     }
 
+    /// The positions that a client has sent, for these partitions or else for all. A partition
+    /// without an offset begins at 0.
+    pub(crate) fn resumed(
+        offsets: &BTreeMap<String, u64>,
+        partitions: &[u32],
+    ) -> Result<Self, String> {
+        let mut all = Self::default();
+        all.follow_added(true);
+        for (name, offset) in offsets {
+            let partition = name
+                .parse()
+                .map_err(|_| format!("`{name:.64}` is not the number of a partition"))?;
+            check_range(partition, *offset)?;
+            all.take(partition, 0, *offset);
+        }
+
+        if partitions.is_empty() {
+            return Ok(all);
+        }
+
+        let mut chosen = Self::default();
+        for partition in partitions {
+            check_range(*partition, 0)?;
+            chosen.set(*partition, all.get(index(*partition)));
+        }
+        Ok(chosen)
+    }
+
     /// Sets whether partitions that are added to the topic are followed too.
     pub(crate) const fn follow_added(&mut self, follows_added: bool) {
         self.follows_added = follows_added;
@@ -106,6 +134,15 @@ impl Positions {
     }
 }
 
+fn check_range(partition: u32, offset: u64) -> Result<(), String> {
+    if partition > PARTITION_MAX || offset == NOT_FOLLOWED {
+        return Err(format!(
+            "no topic has offset {offset} in partition {partition}"
+        ));
+    }
+    Ok(())
+}
+
 fn index(partition: u32) -> usize {
     usize::try_from(partition).unwrap_or(usize::MAX)
 }
@@ -137,9 +174,7 @@ impl FromStr for Positions {
             let (partition, next) = part.split_once(':').ok_or_else(wrong)?;
             let partition: u32 = partition.parse().map_err(|_| wrong())?;
             let next: u64 = next.parse().map_err(|_| wrong())?;
-            if partition > PARTITION_MAX || next == NOT_FOLLOWED {
-                return Err(wrong());
-            }
+            check_range(partition, next).map_err(|_| wrong())?;
             known.insert(PartitionId::new(partition), Offset::new(next));
         }
         Ok(Self::new(&known))
@@ -173,6 +208,21 @@ mod tests {
         );
         assert_eq!(positions.take(2, 4, 12), Some(9), "only the new part");
         assert_eq!(positions.to_string(), "0:6,2:12");
+    }
+
+    #[test]
+    fn resumed_positions_are_completed_and_limited() {
+        let resumed = |partition: u32, offset, partitions: &[u32]| {
+            let offsets = [(partition.to_string(), offset)].into();
+            Positions::resumed(&offsets, partitions).map(|next| next.to_string())
+        };
+
+        assert_eq!(resumed(1, 5, &[]).unwrap(), "0:0,1:5");
+        assert_eq!(resumed(1, 5, &[1, 3]).unwrap(), "1:5,3:0");
+        resumed(PARTITION_MAX, 5, &[]).unwrap();
+        resumed(PARTITION_MAX + 1, 5, &[]).unwrap_err();
+        resumed(0, 5, &[PARTITION_MAX + 1]).unwrap_err();
+        resumed(0, NOT_FOLLOWED, &[]).unwrap_err();
     }
 
     #[test]

@@ -147,7 +147,7 @@ impl PendingRequests {
             Request::Unsubscribe { topic, client_id } => {
                 let name = SubscriptionName { topic, client_id };
                 subscribers.remove(&name)?;
-                replies.ack(out, id, &name);
+                replies.ack(out, id, &name, None);
                 return Ok(());
             }
             Request::Subscribe(request) => {
@@ -264,11 +264,12 @@ impl PendingRequests {
             match started {
                 Err(problem) => replies.error(out, id, &problem, None),
                 Ok(Started::Subscribed(subscriber)) => {
-                    replies.ack(out, id, &subscriber.writer.subscription);
+                    let next = Some(subscriber.follower.next());
+                    replies.ack(out, id, &subscriber.writer.subscription, next);
                     subscribers.add(*subscriber);
                 }
                 Ok(Started::SubscribedAll(subscriber)) => {
-                    replies.ack(out, id, &subscriber.writer.subscription);
+                    replies.ack(out, id, &subscriber.writer.subscription, None);
                     subscribers.patterns.add(*subscriber);
                 }
                 Ok(Started::Joined(joined, warnings)) => {
@@ -321,7 +322,11 @@ async fn subscribe(
     permit: MemoryPermit,
 ) -> Result<Started, Problem> {
     app.check_reach(&request.topic).await?;
-    let start = FollowStart::At(request.start, request.partitions);
+
+    let start = match request.resume {
+        Some(next) => FollowStart::Resume(next.into()),
+        None => FollowStart::At(request.start, request.partitions),
+    };
     let order = request.ordered_within;
     let follower = Follower::start(
         app.feeds(),

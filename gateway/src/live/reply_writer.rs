@@ -1,13 +1,14 @@
 //! Writes the messages that a WebSocket client receives: replies, notices and events.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use quorate::{Gap, GapReason, Group, MessageId, Receipt};
 use quorate_json::{InheritedView, timestamp};
 use quorate_protocol::internal::millis;
 use serde::Serialize;
+use serde_json::Map;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 
 use crate::clock::GatewayClock;
 use crate::feeds::follower::{EventWriter, MissingRange};
@@ -39,6 +40,9 @@ pub(crate) struct AckContent<'a> {
     status: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     client_id: Option<&'a str>,
+    /// The next offset of each partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resume: Option<BTreeMap<String, u64>>,
     #[serde(flatten)]
     published: Option<PublishReceipt>,
 }
@@ -68,11 +72,7 @@ pub(crate) struct ErrorContent<'a> {
     subscription: Option<&'a SubscriptionName>,
     /// The next offset of each partition.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(
-        test,
-        schemars(with = "Option<std::collections::BTreeMap<String, u64>>")
-    )]
-    resume: Option<Map<String, Value>>,
+    resume: Option<BTreeMap<String, u64>>,
 }
 
 #[derive(Serialize)]
@@ -160,12 +160,19 @@ pub(super) struct SubscriptionName {
 pub(super) struct ReplyWriter(pub(super) GatewayClock);
 
 impl ReplyWriter {
-    /// Confirms that a subscription was started or ended.
-    pub(super) fn ack(self, out: &mut Vec<u8>, id: &RequestId, name: &SubscriptionName) {
+    /// Confirms that a subscription was ended, or was started at the positions `next`.
+    pub(super) fn ack(
+        self,
+        out: &mut Vec<u8>,
+        id: &RequestId,
+        name: &SubscriptionName,
+        next: Option<&Positions>,
+    ) {
         let content = AckContent {
             topic: &name.topic,
             status: "ok",
             client_id: Some(&name.client_id),
+            resume: next.map(offsets_by_partition),
             published: None,
         };
         self.write(out, "ack", id, content, self.now());
@@ -191,6 +198,7 @@ impl ReplyWriter {
             topic: &receipt.topic,
             status: "ok",
             client_id: None,
+            resume: None,
             published: Some(published),
         };
         let ts = receipt.timestamp.map_or_else(|| self.now(), timestamp);
@@ -212,11 +220,7 @@ impl ReplyWriter {
     ) {
         let content = ErrorContent {
             subscription: resume.map(|(subscription, _)| subscription),
-            resume: resume.map(|(_, next)| {
-                let next = next.iter();
-                next.map(|(partition, next)| (partition.to_string(), Value::from(next)))
-                    .collect()
-            }),
+            resume: resume.map(|(_, next)| offsets_by_partition(next)),
             ..ErrorContent::from(problem)
         };
         self.write(out, "error", id, content, self.now());
@@ -354,6 +358,12 @@ impl ReplyWriter {
         frame::begin(out, Opcode::Text, text.len());
         out.extend_from_slice(&text);
     }
+}
+
+fn offsets_by_partition(next: &Positions) -> BTreeMap<String, u64> {
+    next.iter()
+        .map(|(partition, offset)| (partition.to_string(), offset))
+        .collect()
 }
 
 impl<'a> From<&'a Problem> for ErrorContent<'a> {

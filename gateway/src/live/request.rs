@@ -1,5 +1,6 @@
 //! Parses and checks the JSON requests of a WebSocket client.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::{AckLevel, LoanReceipt, Message, MessageId, Start};
@@ -8,6 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::feeds::event_format::EventFormat;
 use crate::feeds::ordered_reader::order_wait;
+use crate::feeds::positions::Positions;
 use crate::live::pattern_subscribers::is_pattern;
 use crate::request::json::{
     BYTE_ORDER_MARK, CONTENT_TYPE, JSON, compact, is_shallow, null_as_default, present,
@@ -61,6 +63,8 @@ pub(super) struct Subscribe {
     pub(super) topic: String,
     pub(super) client_id: String,
     pub(super) start: Start,
+    /// Takes precedence over `start`.
+    pub(super) resume: Option<Positions>,
     /// Empty: all partitions.
     pub(super) partitions: Vec<u32>,
     pub(super) policy: SlowPolicy,
@@ -164,9 +168,7 @@ pub(crate) struct RequestFields {
     one_per_partition: Option<bool>,
     /// The name of the worker in the list of jobs, at most 128 bytes.
     name: Option<String>,
-    /// The receipts of the jobs that the worker still has from earlier connections, at most 4,096.
-    /// With this list, even an empty one, its jobs of a work queue outlive the connection.
-    resume: Option<Vec<String>>,
+    resume: Option<ResumeField>,
     /// With false, a group that does not exist is an error. Default: true.
     create: Option<bool>,
     /// A record without an answer or `extend` for so many milliseconds has failed an attempt, and
@@ -204,6 +206,22 @@ enum AckField {
     Level(String),
     /// Receipts of records that are done.
     Receipts(Vec<String>),
+}
+
+/// `resume` of a join lists receipts, `resume` of a subscribe has offsets.
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    expecting = "resume must be a list of receipts, or an object with the next offset of each partition"
+)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+enum ResumeField {
+    /// The receipts of the jobs that the worker still has from earlier connections, at most 4,096.
+    /// With this list, even an empty one, its jobs of a work queue outlive the connection.
+    Receipts(Vec<String>),
+    /// The next offset of each partition, as in the ack of an earlier subscription. It takes
+    /// precedence over from and last_n. A partition that it lacks begins at offset 0.
+    Offsets(BTreeMap<String, u64>),
 }
 
 /// Has one of payload, value and value_base64.
@@ -334,7 +352,22 @@ impl RequestFields {
                 return Err("partitions are of one topic, not of a pattern".to_owned());
             }
         }
+
+        let resume = match &self.resume {
+            None => Ok(None),
+            Some(_) if is_pattern(&topic) => {
+                Err("offsets are of one topic, not of a pattern".to_owned())
+            }
+            Some(ResumeField::Receipts(_)) => {
+                Err("give the next offset of each partition, not a list".to_owned())
+            }
+            Some(ResumeField::Offsets(offsets)) => {
+                Positions::resumed(offsets, &self.partitions).map(Some)
+            }
+        };
+
         Ok(Subscribe {
+            resume: resume.map_err(|wrong| format!("resume: {wrong}"))?,
             topic,
             client_id: self.client_id()?,
             start,
@@ -365,6 +398,14 @@ impl RequestFields {
             return Err("handle_timeout_ms needs resume, which may be an empty list".to_owned());
         }
 
+        let resume = match &self.resume {
+            None => None,
+            Some(ResumeField::Receipts(texts)) => Some(resumed_receipts(texts)?),
+            Some(ResumeField::Offsets(_)) => {
+                return Err("resume must be a list of receipts".to_owned());
+            }
+        };
+
         Ok(Join {
             group: self.group()?,
             from: from.map_err(|wrong| format!("from: {wrong}"))?,
@@ -376,7 +417,7 @@ impl RequestFields {
             name: self.name,
             handle_timeout: handle_timeout_ms.map(Duration::from_millis),
             creates: self.create != Some(false),
-            resume: self.resume.as_deref().map(resumed_receipts).transpose()?,
+            resume,
             max,
         })
     }
@@ -532,6 +573,7 @@ mod tests {
         for (option, part) in [
             (r#""policy":"disconnect""#, "a pattern of topics"),
             (r#""partitions":[1]"#, "not of a pattern"),
+            (r#""resume":{"0":1}"#, "not of a pattern"),
         ] {
             let text = format!(r#"{{"type":"subscribe","topic":"t.*","client_id":"a",{option}}}"#);
             let refused = read(&text).1.unwrap_err();
@@ -613,6 +655,15 @@ mod tests {
             (
                 r#"{"type":"join","group":"g","handle_timeout_ms":1}"#,
                 "needs resume",
+            ),
+            (r#"{"type":"join","resume":{}}"#, "a list of receipts"),
+            (
+                r#"{"type":"subscribe","topic":"t","resume":[]}"#,
+                "not a list",
+            ),
+            (
+                r#"{"type":"subscribe","topic":"t","resume":{"a":1}}"#,
+                "`a` is not the number",
             ),
             (r#"{"type":"settle","ack":"1"}"#, "a list of receipts"),
             (r#"{"type":"settle","ack":1}"#, "a list of receipts"),

@@ -17,10 +17,11 @@ use crate::live::request::RequestFields;
 use crate::routes::tests::schemas::Schemas;
 
 const REQUESTS: [&str; 9] = [
-    "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw?",
+    "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw? \
+     resume:object?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
-    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume? create? \
+    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume:array? create? \
      handle_timeout_ms?",
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend? extend_except? requeue?",
@@ -30,7 +31,7 @@ const REQUESTS: [&str; 9] = [
 ];
 
 const MESSAGES: [&str; 12] = [
-    "type=ack request_id? topic status=ok client_id ts",
+    "type=ack request_id? topic status=ok client_id resume? ts",
     "type=ack request_id? topic status=ok id partition offset term level duplicate ts",
     "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone?",
     "type=error request_id? error qrt retryable outcome topic? client_id? resume? group? ts",

@@ -67,7 +67,7 @@ async fn slow_subscriber_is_disconnected_and_can_resume() {
     assert!(next < FLOOD);
     assert_eq!(socket.closed().await, 1013);
     let mut socket = Socket::admin(&server).await;
-    let more = json!({"from":format!("offset:{next}")});
+    let more = json!({"resume":error["resume"]});
     socket.subscribe("orders", "slow", more).await;
     let (next, info) = events(&mut socket, next).await;
     assert_eq!((next, &info["msg"]), (FLOOD, &json!("caught_up")));

@@ -32,7 +32,15 @@ async fn published_message_reaches_subscriber() {
     let ack = reader.answer(subscribe).await;
     assert_eq!(
         members(&ack),
-        ["client_id", "request_id", "status", "topic", "ts", "type"]
+        [
+            "client_id",
+            "request_id",
+            "resume",
+            "status",
+            "topic",
+            "ts",
+            "type"
+        ]
     );
     assert_eq!(
         (&ack["type"], &ack["status"]),
@@ -83,6 +91,45 @@ async fn published_message_reaches_subscriber() {
     );
     let pong = reader.answer(json!({"type":"ping","request_id":"p"})).await;
     assert_eq!(members(&pong), ["request_id", "ts", "type"]);
+}
+
+#[quorate_tests::test]
+async fn subscriber_resumes_at_the_offsets_of_its_ack() {
+    let server = TestServer::start().await;
+    topic(&server, r#"{"partitions":2}"#).await;
+    let client = client(&server).await;
+    let publish_to_both = async || {
+        for partition in 0..2 {
+            let message = Message::new("apples").partition(partition);
+            client.publish("orders", message).await.unwrap();
+        }
+    };
+
+    publish_to_both().await;
+    let subscribe = json!({"type":"subscribe","topic":"orders","client_id":"s"});
+    let ack = Socket::admin(&server).await.answer(subscribe).await;
+    assert_eq!(ack["resume"], json!({"0":1,"1":1}));
+    publish_to_both().await;
+
+    for (more, expected) in [
+        (json!({"resume":ack["resume"],"from":"latest"}), "0:1 1:1"),
+        (json!({"resume":ack["resume"],"partitions":[1]}), "1:1"),
+        (json!({"resume":{"0":2}}), "1:0 1:1"),
+        (json!({"resume":{}}), "0:0 0:1 1:0 1:1"),
+    ] {
+        let mut socket = Socket::admin(&server).await;
+        socket.subscribe("orders", "s", more).await;
+
+        let mut received = Vec::new();
+        for _ in expected.split(' ') {
+            let event = socket.next().await;
+            received.push(format!("{}:{}", event["partition"], event["offset"]));
+        }
+        received.sort();
+
+        assert_eq!(received.join(" "), expected);
+        assert_eq!(socket.next().await["msg"], "caught_up");
+    }
 }
 
 #[quorate_tests::test]
