@@ -22,6 +22,7 @@ use crate::feeds::topic_feeds::TopicFeeds;
 use crate::host::{AccessChange, Caller, Host, JwtClaims};
 use crate::memory::CallerMemory;
 use crate::problem::Problem;
+use crate::response::page::PageEncoder;
 use crate::tasks::GatewayTasks;
 
 /// The least and the most time between two checks of whether a stream's credentials have expired.
@@ -60,6 +61,7 @@ pub(crate) struct AppState {
     pub(crate) memory: MemoryAccount,
     pub(crate) backlog: PublishBacklog,
     pub(crate) totals: TotalsCache,
+    pub(crate) pages: PageEncoder,
 }
 
 impl App {
@@ -163,6 +165,10 @@ impl App {
 
     pub(crate) fn memory_for(&self, caller: &Caller) -> CallerMemory {
         CallerMemory::new(self.account(), caller.principal()).paced_by(caller.party())
+    }
+
+    pub(crate) fn pages(&self) -> &PageEncoder {
+        &self.shared.pages
     }
 
     pub(crate) fn backlog(&self) -> &PublishBacklog {

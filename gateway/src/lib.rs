@@ -57,6 +57,7 @@ use crate::clock::GatewayClock;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::listener::{Acceptor, ConnectionHandler, GatewayTls, TunnelRelay};
 use crate::memory::{CallerMemory, OWN_ACCOUNT_BYTES, keep_reviewing};
+use crate::response::page::PageEncoder;
 use crate::tasks::GatewayTasks;
 
 #[cfg(any(test, fuzzing))]
@@ -155,9 +156,7 @@ impl Gateway {
         let refused = |source| StartError::Listen { address, source };
         let socket = TcpListener::bind(address).await.map_err(refused)?;
         let address = socket.local_addr().map_err(refused)?;
-        let informed = Arc::clone(&host);
-        let tasks =
-            GatewayTasks::new(move |task, is_lasting| informed.note_panic(task, is_lasting));
+        let tasks = GatewayTasks::of(&host);
         let stop = CancellationToken::new();
         let connections_max = config.limits.connections_max;
         let clock = GatewayClock::start();
@@ -201,6 +200,7 @@ impl Gateway {
             memory: memory.clone(),
             backlog: PublishBacklog::new(clock),
             totals: TotalsCache::default(),
+            pages: PageEncoder::new(),
         });
         let token_file_refused = start_background_tasks(&app);
         let handler = ConnectionHandler {

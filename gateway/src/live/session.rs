@@ -170,8 +170,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 Poll::Ready(ControlFlow::Break(end)) => return Poll::Ready(end),
                 timer_fired => timer_fired.is_ready(),
             };
-            let again = received || timer_fired || (full && sent);
-            if !again {
+
+            if full && sent {
+                // Other connections get a turn before the next part of a backlog.
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            if !received && !timer_fired {
                 return Poll::Pending;
             }
         }

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::http::HeaderMap;
-use quorate_json::{PageView, RecordDeletionView};
+use quorate_json::{PageView, RecordDeletionView, RecordView};
 use quorate_protocol::{Permission, rpc};
 use serde::Deserialize;
 
@@ -117,8 +117,14 @@ async fn read(
         let events = live::events(&app, &caller, &topic, &headers, range).await?;
         return Ok(JsonResponse::raw(events));
     }
+
     let read = range.apply(app.client_for(&caller).read(&topic))?;
     let (permit, bytes_max) = page::reserve(&app.memory_for(&caller)).await?;
-    let records = read.bytes_max(bytes_max).await?;
-    page::respond(permit, PageView::from(&records))
+    let mut page = read.bytes_max(bytes_max).await?;
+
+    let records = std::mem::take(&mut page.records);
+    let views = records.iter().map(RecordView).collect();
+    app.pages()
+        .respond(permit, PageView::from(&page), views)
+        .await
 }

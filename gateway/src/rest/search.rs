@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Cursor, ErrorCode, Page, QuotaLimit, Read, Record};
-use quorate_json::PageView;
+use quorate_json::{PageView, RecordView};
 use quorate_protocol::TopicId;
 
 use crate::app::App;
@@ -29,7 +29,7 @@ const SHARE_BYTES_MAX: u32 = 4 << 20;
 /// The memory of a decoded record, without its contents.
 const RECORD_OVERHEAD: u32 = 256;
 const _: () = assert!(size_of::<Record>() <= RECORD_OVERHEAD as usize);
-/// The same as for a read.
+/// The default number of records, as for a read.
 const LIMIT_DEFAULT: u32 = 1_000;
 
 /// Answers one request of a search. It reads at least one step, so every request advances.
@@ -83,8 +83,10 @@ pub(super) async fn search(
             break (Some(cursor.to_string()), step.tail);
         }
     };
-    let view = PageView::of_search(&matches.records, next, tail.get(), matches.searched);
-    page::respond(permit, view)
+
+    let empty = PageView::of_search(next, tail.get(), matches.searched);
+    let views = matches.records.iter().map(RecordView).collect();
+    app.pages().respond(permit, empty, views).await
 }
 
 /// The next request reads the batches after `unread` again, and counts them.

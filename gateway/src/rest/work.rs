@@ -19,7 +19,6 @@ use crate::request::parameters::GroupPath;
 use crate::request::settlement::Settle;
 use crate::request::worker::CallerAddress;
 use crate::response::json_response::JsonResponse;
-use crate::response::page;
 use crate::rest::work_stream;
 use crate::routes::{Guard, Routes};
 
@@ -241,14 +240,13 @@ async fn take(
         Vec::new()
     };
     let inherited = inherited.iter().map(InheritedView::from).collect();
-    page::respond(
-        permit,
-        TakenRecords {
-            records,
-            warnings,
-            inherited,
-        },
-    )
+
+    let empty = TakenRecords {
+        records: Vec::new(),
+        warnings,
+        inherited,
+    };
+    app.pages().respond(permit, empty, records).await
 }
 
 #[derive(Serialize)]

@@ -37,8 +37,8 @@ async fn add_slow_client(
         if purpose == Purpose::HttpBodies {
             let head = format!("POST {LARGE} HTTP/1.1\r\nhost: {address}\r\ncontent-type: application/json\r\ncontent-length: 1000000\r\n\r\n");
             stream.write_all(head.as_bytes()).await?;
-// With these bytes, the body needs a permit.
-stream.write_all(&vec![b' '; 20_000]).await?;
+            // With these bytes, the body needs a permit.
+            stream.write_all(&vec![b' '; 20_000]).await?;
             loop {
                 stream.write_all(&[b' '; STEP_BYTES]).await?;
                 stream.flush().await?;

@@ -133,13 +133,13 @@ pub struct PageView<'a> {
     searched: Option<u64>,
 }
 
-impl<'a> PageView<'a> {
-    /// The matches among `searched` records.
+impl PageView<'_> {
+    /// The page of a search through `searched` records, without its matches.
     #[doc(hidden)]
     #[must_use]
-    pub fn of_search(found: &'a [Record], next: Option<String>, tail: u64, searched: u64) -> Self {
+    pub fn of_search(next: Option<String>, tail: u64, searched: u64) -> Self {
         Self {
-            records: found.iter().map(RecordView).collect(),
+            records: Vec::new(),
             next,
             tail,
             searched: Some(searched),
