@@ -208,17 +208,17 @@ tests:
   - name: each refused webhook raises an alert, also the first one
     interval: 1m
     input_series:
-      - {series: 'quorate_ingest_errors_total{job="quorate",instance="a",status="413"}', values: _x20 1x29 2x20}
+      - {series: 'quorate_http_publish_errors_total{job="quorate",instance="a",status="413"}', values: _x20 1x29 2x20}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 19m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 20m, exp_samples: [{labels: '{}', value: 1}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 40m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 50m, exp_samples: [{labels: '{}', value: 1}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 65m, exp_samples: [{labels: '{}', value: 0}]}
-  - name: status 503 of ingest raises an alert only if it lasts
+  - name: status 503 of a publish raises an alert only if it lasts
     interval: 1m
     input_series:
-      - {series: 'quorate_ingest_errors_total{job="quorate",instance="a",status="503"}', values: _x5 1 50 90x32 90+1x30}
+      - {series: 'quorate_http_publish_errors_total{job="quorate",instance="a",status="503"}', values: _x5 1 50 90x32 90+1x30}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 6m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 15m, exp_samples: [{labels: '{}', value: 0}]}

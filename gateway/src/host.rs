@@ -428,6 +428,15 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// Lets the host measure a task that the gateway is about to start.
+    #[doc(hidden)]
+    fn time_task(
+        &self,
+        task: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        task
+    }
+
     /// A task of the gateway has panicked. `is_lasting`: no other task replaces it.
     #[doc(hidden)]
     fn note_panic(&self, task: &'static str, is_lasting: bool) {
@@ -637,7 +646,7 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn count_error(&self, _status: u16, _is_token_refused: bool) {}
 
-    /// Counts such a request of the route `ingest`, whose sender may not report it to anyone.
+    /// Counts such a request if it publishes. Its sender may not report it to anyone.
     #[doc(hidden)]
-    fn count_ingest_error(&self, _status: u16) {}
+    fn count_publish_error(&self, _status: u16) {}
 }

@@ -12,6 +12,7 @@ use prometheus_client::registry::{Metric, Registry};
 use quorate_protocol::{Bounded, PeerFigures};
 use tokio::sync::watch;
 
+use crate::metrics::busiest_task::BusiestTask;
 use crate::metrics::groups::{FailureMeter, GroupColumn, GroupFigures, GroupMeter, GroupMeters};
 use crate::metrics::histogram::Histogram;
 use crate::metrics::labelled::Labelled;
@@ -217,6 +218,12 @@ catalogue! {
     /// Share of a core that the thread with sessions and Raft used in the last 5 seconds. Near 1 it
     /// limits the broker.
     main_thread_busy_ratio: Gauge = Gauge::default(),
+    /// Share of the last 5 seconds in which the gateway's threads were busy, on average. Near 1 it
+    /// limits HTTP.
+    gateway_busy_ratio: Gauge = Gauge::default(),
+    /// Running time of the busiest task, such as one connection, by `pool` of threads: client,
+    /// peer, gateway. At a rate near 1 that task uses a whole core. It stays 0 without a pool.
+    busiest_task_seconds: Labelled<BusiestTask> = Labelled::default(),
     /// Size of the volume of the data directory.
     disk_total_bytes: Gauge = Gauge::default(),
     /// Space on the volume of the data directory: 0 enough, 1 low, 2 full, so that publishing is
@@ -259,9 +266,9 @@ catalogue! {
     auth_failures: Labelled<Counter> = Labelled::default(),
     /// HTTP requests that were refused or have failed, by `status`.
     http_errors: Labelled<Counter> = Labelled::default(),
-    /// Requests to `ingest` that were refused or have failed, by `status`. A 401 counts only if the
-    /// request had credentials.
-    ingest_errors: Labelled<Counter> = Labelled::default(),
+    /// HTTP requests to publish that were refused or have failed, by `status`. An unmet condition
+    /// does not count, and a 401 only for `ingest` with credentials.
+    http_publish_errors: Labelled<Counter> = Labelled::default(),
     /// Start of the validity of this broker's certificate in seconds since the Unix epoch, by
     /// `role`.
     tls_not_before_seconds: Labelled<Gauge> = Labelled::default(),

@@ -326,23 +326,23 @@ groups:
           summary: "The brokers keep denying access ({{ $labels.op }})"
           description: "The log message `access denied` names the principal and what it may not do."
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#access-is-denied
-      - alert: QuorateIngestRefused
+      - alert: QuoratePublishRefused
         expr: >-
-          sum by (job, status) (increase(quorate_ingest_errors_total{status!="503"}[10m]) > 0
-          or (quorate_ingest_errors_total{status!="503"} unless quorate_ingest_errors_total == last_over_time(quorate_ingest_errors_total[6h] offset 10m))) > 0
+          sum by (job, status) (increase(quorate_http_publish_errors_total{status!~"429|5.."}[10m]) > 0
+          or (quorate_http_publish_errors_total{status!~"429|5.."} unless quorate_http_publish_errors_total == last_over_time(quorate_http_publish_errors_total[6h] offset 10m))) > 0
         labels: {severity: warning}
         annotations:
-          summary: "About {{ $value | printf \"%.0f\" }} requests of webhooks or log shippers were refused with status {{ $labels.status }}"
+          summary: "About {{ $value | printf \"%.0f\" }} HTTP requests to publish were refused with status {{ $labels.status }}"
           description: "Most senders drop such a request. The log message `request refused` has the sender's address and the topic."
-          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#ingest-refuses-requests
-      - alert: QuorateIngestUnavailable
-        expr: sum by (job) (rate(quorate_ingest_errors_total{status="503"}[10m])) > 0
+          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#http-publishes-are-refused
+      - alert: QuoratePublishUnavailable
+        expr: sum by (job) (rate(quorate_http_publish_errors_total{status=~"429|5.."}[10m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Webhooks or log shippers keep getting status 503"
+          summary: "HTTP requests to publish keep getting status 429 or 5xx"
           description: "Senders retry only for a limited time. The log message `request failed` has the topic and the cause."
-          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#ingest-refuses-requests
+          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#http-publishes-are-refused
       - alert: QuoratePublishFlood
         expr: >-
           ((sum by (job, topic) (rate(quorate_produce_records_total[5m])) > 1000

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 use axum::middleware::Next;
 use axum::response::Response;
 use parking_lot::Mutex;
-use quorate_protocol::Text;
+use quorate_protocol::{ErrorCode, Text};
 
 use crate::app::App;
 use crate::clock::GatewayClock;
@@ -24,7 +24,7 @@ const ID: HeaderName = HeaderName::from_static("x-request-id");
 const ID_BYTES_MAX: usize = 128;
 /// Least time between two log messages about failed requests; failures in between are counted.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// The same for refusals of one kind, which anyone can cause.
+/// Least time between two log messages for refusals of one kind, which anyone can cause.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The logged part of a path. That of every route is shorter.
 const PATH_BYTES_MAX: usize = 256;
@@ -122,11 +122,8 @@ pub(crate) async fn log_request(
         let is_token_refused = has_token && status == StatusCode::UNAUTHORIZED;
         app.host().count_error(status.as_u16(), is_token_refused);
 
-        // Some senders begin each delivery without their password, and wait for the challenge.
-        let is_challenge = status == StatusCode::UNAUTHORIZED && !has_credentials;
-        let is_ingest = matches!(topic_and_route(uri.path()), Some((_, "ingest")));
-        if is_ingest && method == Method::POST && !is_challenge {
-            app.host().count_ingest_error(status.as_u16());
+        if is_failed_publish(&method, uri.path(), problem, has_credentials) {
+            app.host().count_publish_error(status.as_u16());
         }
 
         if let Some(suppressed) = log.due(now, status, has_token) {
@@ -175,6 +172,26 @@ fn detail_about_caller(problem: &Problem) -> Option<&str> {
     about_caller
         .contains(&problem.status())
         .then(|| problem.detail())
+}
+
+/// Whether a problem is of a publish, and no routine answer for its sender.
+fn is_failed_publish(
+    method: &Method,
+    path: &str,
+    problem: &Problem,
+    has_credentials: bool,
+) -> bool {
+    let is_unauthorized = problem.status() == StatusCode::UNAUTHORIZED;
+    // Programs renew their tokens, and expect that a condition can be unmet.
+    let is_routine = is_unauthorized || problem.code() == ErrorCode::PRECONDITION_FAILED;
+
+    match (method.as_str(), topic_and_route(path)) {
+        // Some senders begin each delivery without their password, and wait for the challenge.
+        ("POST", Some((_, "ingest"))) => has_credentials || !is_unauthorized,
+        ("POST", Some((_, "records"))) => !is_routine,
+        ("PUT" | "DELETE", Some((_, route))) => route.starts_with("keys/") && !is_routine,
+        _ => false,
+    }
 }
 
 fn topic_and_route(path: &str) -> Option<(&str, &str)> {

@@ -1,6 +1,7 @@
 //! Implements the gateway's `Host` trait with this broker: authentication, authorization, quotas
 //! and health.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,6 +22,8 @@ use quorate_gateway::{
     TunnelHost,
 };
 use quorate_net::memory::MemoryAccount;
+
+use crate::process::clock;
 
 /// The broker in this process, as the gateway sees it.
 #[derive(Clone, Debug)]
@@ -168,6 +171,17 @@ fn caller(principal: &Principal, until: Option<Duration>) -> Result<Caller, Stri
 }
 
 impl Host for BrokerHost {
+    fn time_task(
+        &self,
+        task: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let busiest = &self.monitor.catalogue().busiest_task_seconds;
+        let began = clock::now();
+        busiest
+            .of("pool", "gateway")
+            .time(move || clock::since(began), task)
+    }
+
     fn note_panic(&self, task: &'static str, is_lasting: bool) {
         self.monitor
             .catalogue()
@@ -432,8 +446,8 @@ impl Host for BrokerHost {
         }
     }
 
-    fn count_ingest_error(&self, status: u16) {
-        let errors = &self.monitor.catalogue().ingest_errors;
+    fn count_publish_error(&self, status: u16) {
+        let errors = &self.monitor.catalogue().http_publish_errors;
         errors.of("status", &status.to_string()).increment();
     }
 

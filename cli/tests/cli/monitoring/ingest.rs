@@ -1,4 +1,4 @@
-//! What senders and operators see of requests that `ingest` does not store.
+//! What senders and operators see of publishes that the gateway does not store.
 
 use quorate_tests::eventually;
 
@@ -10,7 +10,7 @@ const INGEST: &str = "POST /v1/topics/hooks/ingest?id_field=id";
 const EVENT: &str = r#"{"id":1}"#;
 
 fn errors(status: u16) -> String {
-    format!("quorate_ingest_errors_total{{status=\"{status}\"}}")
+    format!("quorate_http_publish_errors_total{{status=\"{status}\"}}")
 }
 
 #[quorate_tests::test]
@@ -22,7 +22,7 @@ async fn refused_webhook_is_counted_and_found_by_the_runbook() {
     broker.expect(&errors(404), 1).await;
     assert_leads_to(
         &broker.0.home,
-        "QuorateIngestRefused",
+        "QuoratePublishRefused",
         "",
         &["/hooks/ingest", "404"],
     );
@@ -34,6 +34,31 @@ async fn refused_webhook_is_counted_and_found_by_the_runbook() {
     let wrong = anonymous.with_header("Authorization: Basic YTpi");
     assert_eq!(wrong.request(INGEST, EVENT).await.0, 401);
     broker.expect(&errors(401), 1).await;
+}
+
+#[quorate_tests::test]
+async fn refused_publish_is_counted_on_every_route() {
+    let broker = WatchedBroker(BrokerMachine::create(""));
+    broker.run("topic create orders --partitions 1");
+
+    let conditional = r#"{"records":[{"value":1,"expect_end":7}]}"#;
+    for (request, body, status) in [
+        ("POST /v1/topics/orders/records", conditional, 409),
+        ("GET /v1/topics/none/records", "", 404),
+        ("POST /v1/topics/none/records", conditional, 404),
+        ("PUT /v1/topics/none/keys/a", r#"{"value":1}"#, 404),
+        ("DELETE /v1/topics/none/keys/a", "", 404),
+    ] {
+        assert_eq!(
+            broker.http().request(request, body).await.0,
+            status,
+            "{request}"
+        );
+    }
+
+    broker.expect(&errors(404), 3).await;
+    let (_, metrics) = broker.http().request("GET /metrics", "").await;
+    assert!(metrics.contains(&errors(404)) && !metrics.contains(&errors(409)));
 }
 
 #[quorate_tests::test]
