@@ -36,7 +36,9 @@ def test_short_lived_program_can_run_again(cluster: Cluster) -> None:
 
 def test_recurring_job_is_stored_once_for_each_hour(client: blocking.Client) -> None:
     for seconds in (0, 3599, 3600):
-        _run(_block("# hourly.py").replace("gmtime()", f"gmtime({seconds})"))
+        script = _block("# hourly.sh").replace("date -u", f"date -u -d @{seconds}")
+        script = script.replace("quorate pub", '"$QUORATE_BIN" pub')
+        subprocess.run(["sh", "-ec", script], check=True, timeout=50)
 
     jobs = client.subscribe("reports", start="earliest", until="tail")
     assert [job.text() for job in jobs] == ["1970-01-01T00:00Z", "1970-01-01T01:00Z"]

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use quorate::Start;
+use quorate::{MessageId, Start};
 use quorate_protocol::quantity;
 
 /// Reads `500ms`, `5s`, `2h30m`, `7d` or `5_000`; a number without a unit is in seconds.
@@ -84,6 +84,15 @@ pub(crate) fn time_ago_without_unit(argument: &str) -> Option<u64> {
 /// Reads a position in a topic, such as `earliest` or `-1h`.
 pub(crate) fn start(text: &str) -> Result<Start, String> {
     position(text)?.parse()
+}
+
+/// A UUID, or a name whose id is the one that the clients of all languages compute.
+pub(crate) fn message_id(text: &str) -> Result<MessageId, String> {
+    // An unset variable of a script would make all its messages duplicates.
+    if text.trim().is_empty() {
+        return Err("the id is empty: give a UUID, or a name such as order-17".to_owned());
+    }
+    Ok(text.parse().unwrap_or_else(|_| MessageId::hash(text)))
 }
 
 /// Reads `KEY=VALUE`.

@@ -87,6 +87,23 @@ fn published_message_is_received_with_all_fields() {
 }
 
 #[quorate_tests::test]
+fn name_as_id_equals_the_id_that_programs_compute() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+
+    let computed = quorate::MessageId::hash("order 17").to_string();
+    for (id, is_duplicate) in [("order 17", false), (&computed, true), ("order 18", false)] {
+        assert_eq!(
+            home.json(&["pub", "orders", "x", "--id", id])["duplicate"],
+            is_duplicate
+        );
+    }
+
+    let empty = home.run(&["pub", "orders", "x", "--id", ""]);
+    assert!(empty.stderr.contains("the id is empty"), "{}", empty.stderr);
+}
+
+#[quorate_tests::test]
 fn message_with_a_known_id_is_a_duplicate() {
     let home = Home::new();
     let _dev = cluster(&home);

@@ -86,9 +86,10 @@ pub(crate) struct Arguments {
     /// Header of the messages; may be repeated
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = values::pair)]
     headers: Vec<(String, String)>,
-    /// Message id; the topic stores a message with a known id only once. With several messages,
-    /// each gets an id derived from this one and its number, unless its record has an id
-    #[arg(long, value_name = "UUID")]
+    /// Message id: a UUID or any name. The topic stores a message with a known id only once. With
+    /// several messages, each gets an id derived from this one and its number, unless its record
+    /// has an id
+    #[arg(long, value_name = "ID", value_parser = values::message_id)]
     id: Option<MessageId>,
     /// Publish to this partition [default: chosen by the key]
     #[arg(long, value_name = "P")]
