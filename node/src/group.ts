@@ -1,5 +1,6 @@
 import { hostname } from 'node:os';
 import { text } from 'node:stream/consumers';
+import { debuglog } from 'node:util';
 import { QuorateError, UnusableGateway } from './errors.js';
 import type { Call, Gateways, Send } from './gateways.js';
 import { checkHandler } from './handler.js';
@@ -84,7 +85,7 @@ export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOp
       }
 
       try {
-        if (!call.endless) for (const warning of warningsOf(reply, settings)) gateways.warn(`group ${group}: ${warning}`);
+        if (!call.endless) reportJoin(gateways, group, reply);
         onConnect?.(gateway);
       } catch (error) {
         await leave(connection);
@@ -152,11 +153,12 @@ async function leave({ socket, messages }: Connection): Promise<void> {
   await messages.return();
 }
 
-function warningsOf({ warnings = [], inherited = [] }: Confirmation, asked: GroupSettings): string[] {
-  const settings = inherited.flatMap(({ name, value, ignored_because: why }) => {
-    if (why) return `${name} = ${value} has no effect: ${why}`;
-    // The settings were a request of their own, so the gateway reports them too.
-    return name in asked ? [] : `this member inherits ${name} = ${value}`;
-  });
-  return [...warnings, ...settings];
+function reportJoin(gateways: Gateways, group: string, { warnings = [], inherited = [] }: Confirmation): void {
+  for (const warning of warnings) gateways.warn(`group ${group}: ${warning}`);
+
+  // A group that was declared in advance has settings which its workers need not repeat.
+  for (const { name, value, ignored_because: why } of inherited) {
+    if (why) gateways.warn(`group ${group}: ${name} = ${value} has no effect: ${why}`);
+    else debuglog('quorate')('group %s has %s = %s', group, name, value);
+  }
 }

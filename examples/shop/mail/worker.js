@@ -24,6 +24,4 @@ enableOpenTelemetry();
 const stop = new AbortController();
 process.once('SIGTERM', () => stop.abort());
 
-// As in cluster.toml. A member warns of the settings that it only inherits.
-const settings = /** @type {const} */ ({ order: 'none', dead_letter: 'mail.failed' });
-await new Client().run('mail', ['orders'], send, { parallel: 8, settings, signal: stop.signal });
+await new Client().run('mail', ['orders'], send, { parallel: 8, signal: stop.signal });

@@ -46,7 +46,7 @@ async def main() -> None:
     async with (
         pool,
         quorate.Client() as client,
-        client.group("fulfilment", list(STEPS), order="none") as group,
+        client.group("fulfilment", list(STEPS)) as group,
     ):
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, group.stop)
         await group.run(advance, parallel=pool.max_size)

@@ -70,6 +70,7 @@ def test(shop: Shop, browser: Browser, rounds: int) -> None:
     browser.open(shop.url)
     order_in_the_page(browser, customers)
     check_refusals(customers)
+    assert "inherit" not in shop.services["mail-1"].log.read_text(), "a declared setting warns"
 
     plan = list(faults.SHORT_RUN)
     for _ in range(rounds):
