@@ -153,8 +153,7 @@ impl OpenFiles {
 
     /// Closes cached files while descriptors are scarce. The caller must hold no lock of a log.
     pub fn close_caches(&self) {
-        let most = self.share(CACHE_SIXTEENTHS);
-        while self.used() > most {
+        while self.is_scarce() {
             let mut caches = self.caches.lock();
             if caches.len() <= CACHES_MIN {
                 return;
@@ -165,6 +164,10 @@ impl OpenFiles {
                 cache.close_cached();
             }
         }
+    }
+
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.used() > self.share(CACHE_SIXTEENTHS)
     }
 
     pub(super) fn count_file(&self) -> CountedDescriptor {

@@ -20,9 +20,12 @@ use crate::file::{Access, Fault, FileCache, IoPool, ListedCache, Storage, remove
 use crate::identity::LogIdentity;
 use crate::ids::IdFiles;
 
-/// Maximum number of sealed segments whose handle and index are kept in memory. Each takes a file
-/// descriptor, and a broker may have thousands of logs.
-const LOADED_MAX: usize = 2;
+/// Maximum number of sealed segments whose handle and index are kept in memory. A broker unloads
+/// them when memory is short, and this limits what readers can load between two of its checks.
+const LOADED_MAX: usize = 16;
+/// The same while file descriptors are scarce, and after a roll, so that a log without readers of
+/// old records collects no indexes.
+const LOADED_FEW: usize = 2;
 
 /// The shared state of one log.
 #[derive(Debug)]
@@ -88,6 +91,9 @@ impl SharedLog {
         if let Some(account) = self.storage.open_files() {
             *self.listed.lock() = Some(account.list_cache(Arc::<Self>::downgrade(self)));
             account.close_caches();
+            if account.is_scarce() {
+                self.state.write().unload_beyond(LOADED_FEW);
+            }
         }
     }
 
@@ -293,6 +299,7 @@ impl SegmentMap {
         if let Some(loaded) = loaded {
             self.keep_loaded(base, loaded);
         }
+        self.unload_beyond(LOADED_FEW);
     }
 
     /// Removes the active segment and makes the newest sealed one active again; returns the removed

@@ -146,3 +146,24 @@ fn each_kind_of_read_notices_positions_beyond_the_end() {
     let reader = open(&storage, 40_000).reader;
     assert_eq!(reader.offset_at_time(micros).unwrap(), intact);
 }
+
+#[test]
+fn readers_in_up_to_16_segments_load_each_index_once() {
+    for (readers, is_loaded_again) in [(16, false), (17, true)] {
+        let (_, storage) = memory();
+        let mut opened = create(&storage, 8_000);
+        // Each entry fills a segment.
+        opened.writer.write(&entries(20, 5_000), true).unwrap();
+        let read_each = || {
+            for from in 0..readers {
+                read(&opened.reader, from, from + 1, 1);
+            }
+        };
+        read_each();
+
+        // Loading an index writes its file again.
+        storage.remove(&index_file(2)).unwrap();
+        read_each();
+        assert_eq!(storage.exists(&index_file(2)).unwrap(), is_loaded_again);
+    }
+}
