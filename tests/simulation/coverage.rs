@@ -2,9 +2,13 @@
 
 use std::cell::RefCell;
 
+/// Brokers do not log this, so the disk reports it.
+pub(crate) const JOURNAL_REUSED: &str = "reused a file of the journal";
+
 /// The name of the event, and a phrase of its log line.
-const EVENTS: [(&str, &str); 13] = [
+const EVENTS: [(&str, &str); 14] = [
     ("journal-replayed", "restored entries from the journal"),
+    ("journal-file-reused", JOURNAL_REUSED),
     ("torn-write-cut", "a torn write was cut off"),
     (
         "torn-vote-dropped",

@@ -23,7 +23,7 @@ use crate::damage::Damage;
 use crate::device::{Device, FileId, Source};
 use crate::random::Random;
 use crate::trace::{Change, Event};
-use crate::{clock, damage, trace};
+use crate::{clock, coverage, damage, trace};
 
 /// The length of the header of a segment.
 const PAGE: u64 = 4096;
@@ -518,6 +518,12 @@ impl Storage for Mounted {
         self.disk.release(to);
         self.disk.volume().rename(from, to)?;
         self.disk.device().renamed(from, to);
+        if to
+            .parent()
+            .is_some_and(|dir| dir.ends_with("partitions-journal"))
+        {
+            coverage::count(coverage::JOURNAL_REUSED);
+        }
         Ok(())
     }
 

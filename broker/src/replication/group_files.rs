@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex};
@@ -44,6 +44,9 @@ pub(super) struct GroupFiles {
     marked_unflushed: AtomicBool,
     /// The next rotation of the journal flushes this log. Changed only while the writer is locked.
     pub(super) in_journal: AtomicBool,
+    /// The bytes that went through the journal since the log was flushed. Decides only how the next
+    /// write is made durable.
+    pub(super) backlog: AtomicU64,
 }
 
 /// Work on one group's files.
@@ -89,6 +92,7 @@ impl GroupFiles {
             durability: spec.durability,
             marked_unflushed: AtomicBool::new(false),
             in_journal: AtomicBool::new(false),
+            backlog: AtomicU64::new(0),
         }
     }
 
@@ -118,6 +122,7 @@ impl GroupFiles {
     pub(super) fn flush_log(&self) -> Result<(), WriteError> {
         let mut writer = self.writer.lock();
         self.in_journal.store(false, Ordering::Relaxed);
+        self.backlog.store(0, Ordering::Relaxed);
         writer
             .as_mut()
             .map_or(Ok(()), |writer| writer.write(&[], true))

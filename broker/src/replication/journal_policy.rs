@@ -12,6 +12,12 @@ const GENERATION_MS: u64 = 30_000;
 /// Length at which a generation ends. It limits the disk space of the journal, and what a start
 /// after a crash reads into memory.
 const GENERATION_BYTES: u64 = 64 << 20;
+/// Files are reused while generations end within this time. A copy then leaves the disk after two
+/// such generations and one of any age, which is less than a minute.
+const REUSE_WITHIN: Duration = Duration::from_secs(10);
+/// A log with so many bytes that only the journal has flushed does not wait for the rotation. All
+/// acks wait behind its flush, for 8 ms at 125 MiB/s.
+const BACKLOG_BYTES: u64 = 1 << 20;
 /// With little memory, that length is the account divided by this.
 const ACCOUNT_PART: u64 = 8;
 const _: () = assert!(
@@ -32,6 +38,8 @@ const RATE_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Rotation {
     /// A new generation.
     Begin,
+    /// A new generation, in the file of an old one if there is any.
+    Reuse,
     /// No generation.
     End,
 }
@@ -60,6 +68,9 @@ enum Current {
 pub(super) struct JournalPolicy {
     generation_age: Duration,
     generation_bytes: u64,
+    backlog_bytes: u64,
+    /// What the journal has taken since a log was last flushed for its backlog.
+    bytes_since_early_flush: u64,
     permission: Permission,
     disk_low: bool,
     /// The group of the last small write, and how many it has had in a row.
@@ -104,6 +115,8 @@ impl JournalPolicy {
         Self {
             generation_age: Duration::from_millis(age_ms),
             generation_bytes: storage.threshold("journal length", 64 << 10, GENERATION_BYTES),
+            backlog_bytes: storage.threshold("journal backlog", 4 << 10, BACKLOG_BYTES),
+            bytes_since_early_flush: 0,
             permission: Permission::NotYet,
             disk_low: false,
             streak: None,
@@ -187,6 +200,18 @@ impl JournalPolicy {
         self.start(needed.then_some(Rotation::Begin))
     }
 
+    /// Counts a write, and returns whether it must flush its log, which has this `backlog`. Logs
+    /// with equal loads are due together, so they take turns, at twice the rate of the writes.
+    pub(super) const fn claim_early_flush(&mut self, bytes: u64, backlog: u64) -> bool {
+        self.bytes_since_early_flush += bytes;
+        let has_turn = self.bytes_since_early_flush >= self.backlog_bytes / 2 && !self.rotating;
+        let flushes = has_turn && backlog >= self.backlog_bytes;
+        if flushes {
+            self.bytes_since_early_flush = 0;
+        }
+        flushes
+    }
+
     /// An append has given the current generation this length; `None` if it was refused.
     pub(super) fn appended(&mut self, length: Option<u64>) -> Option<Rotation> {
         let length = length.unwrap_or(u64::MAX);
@@ -201,7 +226,7 @@ impl JournalPolicy {
             };
         }
         let due = length >= self.generation_bytes && self.is_useful() && !self.failed;
-        self.start(due.then_some(Rotation::Begin))
+        self.start(due.then_some(self.continuation()))
     }
 
     pub(super) fn tick(&mut self, tick: Duration) -> Option<Rotation> {
@@ -210,11 +235,20 @@ impl JournalPolicy {
         self.rate.tick(tick);
         let due = *age >= self.generation_age || (self.disk_low && self.current == Current::Used);
         let rotation = if self.current == Current::Used && self.is_useful() {
-            Rotation::Begin
+            self.continuation()
         } else {
             Rotation::End
         };
         self.start(due.then_some(rotation))
+    }
+
+    /// How the generation after a used one begins.
+    fn continuation(&self) -> Rotation {
+        if self.age.is_some_and(|age| age <= REUSE_WITHIN) {
+            Rotation::Reuse
+        } else {
+            Rotation::Begin
+        }
     }
 
     fn start(&mut self, rotation: Option<Rotation>) -> Option<Rotation> {
@@ -322,6 +356,38 @@ mod tests {
         assert_eq!(policy.tick(GENERATION_AGE), Some(Rotation::End));
         finish(&mut policy, Rotation::End);
         assert!(!policy.needs_ticks() && !policy.accepts());
+    }
+
+    #[test]
+    fn files_are_reused_only_while_generations_fill_quickly() {
+        for (age, rotation) in [
+            (REUSE_WITHIN, Rotation::Reuse),
+            (REUSE_WITHIN + MOMENT, Rotation::Begin),
+        ] {
+            let mut policy = in_use();
+            policy.tick(age);
+            assert_eq!(policy.appended(Some(GENERATION_BYTES)), Some(rotation));
+        }
+    }
+
+    #[test]
+    fn logs_with_equal_loads_are_flushed_early_and_in_turns() {
+        const WRITE: u64 = 2 << 10;
+        for logs in [2, 24, 48] {
+            let mut policy = in_use();
+            let mut backlogs = vec![0; logs];
+            let mut flushed_at = 0;
+            for (write, log) in (0..GENERATION_BYTES / WRITE).zip((0..logs).cycle()) {
+                if policy.claim_early_flush(WRITE, backlogs[log]) {
+                    assert!(backlogs[log] >= BACKLOG_BYTES);
+                    assert!((write - flushed_at) * WRITE >= BACKLOG_BYTES / 2);
+                    flushed_at = write;
+                    backlogs[log] = 0;
+                }
+                backlogs[log] += WRITE;
+                assert!(backlogs[log] < 2 * BACKLOG_BYTES, "{logs} logs");
+            }
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! One generation of the journal: a log in a directory of its own, which is removed as a whole.
+//! One generation of the journal: a log in a directory of its own, removed or reused as a whole.
 //!
 //! Its group is 2^32 - 1, its tag the id of the journal, and its replica the number of the
 //! generation. So torn writes, damage and failed write-backs are handled as in any log.
@@ -22,12 +22,12 @@ use crate::error::{CreateError, OpenError, ReadError, WriteError};
 use crate::file::{Access, Fault, Storage, create_dir_durably};
 use crate::identity::LogIdentity;
 use crate::layout::in_memory;
-use crate::log::{ChainedEntry, LogConfig, LogWriter, create_log, open_log};
-use crate::segment::{DurableMark, PAGE, SegmentHeader, segment_path};
+use crate::log::{ChainedEntry, LogConfig, LogWriter, RetiredLog, create_log, open_log};
+use crate::segment::{DurableMark, PAGE, SegmentHeader, segment_base, segment_path};
 
 /// No Raft group has this number.
 pub(crate) const GROUP: GroupId = GroupId::new(u32::MAX);
-/// The index of the checkpoint with which a generation begins.
+/// The index of the checkpoint with which a generation in a new file begins.
 const START: LogIndex = LogIndex::new(1);
 /// The format needs a term, but the journal has no elections.
 const TERM: Term = Term::new(1);
@@ -69,11 +69,13 @@ pub(super) struct Generation {
 }
 
 impl Generation {
-    /// Creates an empty generation. What an interrupted attempt has left is removed first.
+    /// Creates an empty generation, if possible from `spare`. What an interrupted attempt has left
+    /// is removed first.
     pub(super) fn create(
         storage: &Arc<dyn Storage>,
         root: &Path,
         id: GenerationId,
+        spare: Option<RetiredLog>,
     ) -> Result<Self, WriteError> {
         let dir = id.dir(root);
         // No record names this generation yet, and the next attempt writes new files.
@@ -83,6 +85,7 @@ impl Generation {
             },
         )?;
         create_dir_durably(&**storage, root)?;
+
         let first = Checkpoint {
             index: START,
             term: TERM,
@@ -93,6 +96,12 @@ impl Generation {
             chain: 0,
             state: Bytes::new(),
         };
+        if let Some(spare) = spare
+            && let Some(writer) = spare.recycle(storage, &dir, id.identity(), first.clone())?
+        {
+            return Ok(Self { writer });
+        }
+
         create_log(storage, &dir, id.identity(), &first).map_err(|error| match error {
             CreateError::Temporary { path, source } => Fault::Temporary { path, source },
             other => Fault::fatal(&dir, io::Error::other(other)),
@@ -133,8 +142,9 @@ impl Generation {
 
     /// Lets the durable mark cover the last append. Once the next generation takes appends, this
     /// one is no longer the latest, and damage in it must not pass for a torn write.
-    pub(super) fn end(mut self) -> Result<(), WriteError> {
-        self.writer.write(&[], true)
+    pub(super) fn end(mut self) -> Result<RetiredLog, WriteError> {
+        self.writer.write(&[], true)?;
+        Ok(RetiredLog::new(self.writer)?)
     }
 }
 
@@ -155,20 +165,27 @@ pub(crate) fn used_after(storage: &dyn Storage, root: &Path, last: u64) -> io::R
         else {
             continue;
         };
-        let path = segment_path(&root.join(entry.name), START.next());
-        if !storage.exists(&path)? {
-            continue;
-        }
-        let mut page = vec![0; in_memory(PAGE)];
-        storage.open(&path, Access::Read)?.read_at(&mut page, 0)?;
-        let header = SegmentHeader::decode(&page).ok();
-        let mark = header.and_then(|header| DurableMark::newest(&page, header.fingerprint()));
-        if mark.is_some_and(|mark| mark.last_index > START) {
+        if entry.is_dir && has_marked_entries(storage, &root.join(entry.name))? {
             used.push(number);
         }
     }
     used.sort_unstable();
     Ok(used)
+}
+
+fn has_marked_entries(storage: &dyn Storage, dir: &Path) -> io::Result<bool> {
+    let files = storage.list(dir)?;
+    let Some(base) = files.iter().find_map(|file| segment_base(&file.name)) else {
+        return Ok(false);
+    };
+
+    let mut page = vec![0; in_memory(PAGE)];
+    let file = storage.open(&segment_path(dir, base), Access::Read)?;
+    file.read_at(&mut page, 0)?;
+
+    let header = SegmentHeader::decode(&page).ok();
+    let mark = header.and_then(|header| DurableMark::newest(&page, header.fingerprint()));
+    Ok(mark.is_some_and(|mark| mark.last_index >= base))
 }
 
 /// Passes all copies in a generation to `found`, the oldest first.

@@ -14,7 +14,7 @@
 //!   that the saved record names.
 //! - The record names a generation only after the copies that are carried over to it are durable,
 //!   and before its first append. It stops naming one only after the logs are flushed, and the
-//!   files are removed after that.
+//!   files are removed or reused after that.
 //! - The copies in `unrestored` were read at the start, for logs that have not been opened since.
 //!   No flush of a log covers them, so each rotation carries them over to its new generation. They
 //!   are dropped when the replica is opened or deleted.
@@ -46,7 +46,7 @@ use crate::error::{OpenError, WriteError};
 use crate::file::Storage;
 use crate::identity::LogIdentity;
 use crate::log::{
-    ChainedEntry, LogConfig, LogWriter, OpenContext, OpenObserver, OpenedLog, open_with,
+    ChainedEntry, LogConfig, LogWriter, OpenContext, OpenObserver, OpenedLog, RetiredLog, open_with,
 };
 use crate::state_log::HardState;
 
@@ -64,6 +64,8 @@ pub struct Journal {
     unrestored: Mutex<BTreeMap<ReplicaId, Vec<ChainedEntry>>>,
     /// The generation that takes appends. Locked for a whole append, with its flush.
     current: Mutex<Option<Generation>>,
+    /// The generation before the first one, if its file waits for reuse. Only rotations lock it.
+    spare: Mutex<Option<RetiredLog>>,
 }
 
 /// The journal's record in the state log: the generations that may have entries which their logs
@@ -182,6 +184,7 @@ impl Journal {
             generations: Mutex::new(generations),
             unrestored: Mutex::new(unrestored),
             current: Mutex::new(None),
+            spare: Mutex::new(None),
         })
     }
 
@@ -250,6 +253,7 @@ impl Journal {
             committed,
             term,
             shared: None,
+            is_recycled: false,
             copies: copies.as_deref().map(|copies| (identity, copies)),
         };
         let opened = open_with(&self.storage, dir, config, known, observer)?;
@@ -331,26 +335,51 @@ impl Journal {
         let mut generations = self.generations.lock();
         // The first generation that stays. If none is begun, the range becomes empty.
         let first = generations.last.saturating_add(1);
+        *self.spare.lock() = None;
         if begin || !self.unrestored.lock().is_empty() {
-            self.begin_generation(&mut generations, save)?;
+            self.begin_generation(&mut generations, save, None)?;
         } else {
             let ended = self.current.lock().take();
-            ended.map_or(Ok(()), Generation::end)?;
+            ended.map(Generation::end).transpose()?;
         }
+
         flush_logs()?;
-        self.remove_generations_before(first, &mut generations, save)
+        self.release_generations_before(first, &mut generations, save, None)
     }
 
-    fn remove_generations_before(
+    /// As [`Self::rotate`] with `begin`, but keeps the file of the generation that ends, and begins
+    /// the next one in the file that the previous rotation has kept. So the copies of a generation
+    /// stay on the disk for up to two more rotations.
+    ///
+    /// # Errors
+    /// As [`Self::rotate`].
+    #[doc(hidden)]
+    pub fn rotate_reusing(
+        &self,
+        save: SaveRecord<'_>,
+        flush_logs: impl FnOnce() -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        let mut generations = self.generations.lock();
+        let spare = self.spare.lock().take();
+        let ended = self.begin_generation(&mut generations, save, spare)?;
+
+        flush_logs()?;
+        self.release_generations_before(generations.last, &mut generations, save, ended)
+    }
+
+    /// Removes their files, except those of `spare`, which is the newest of them.
+    fn release_generations_before(
         &self,
         first: u64,
         generations: &mut JournalRecord,
         save: SaveRecord<'_>,
+        spare: Option<RetiredLog>,
     ) -> Result<(), WriteError> {
         assert!(
             first <= generations.last || self.unrestored.lock().is_empty(),
             "copies that no log has taken are in a generation that stays"
         );
+
         // Only after the logs are flushed may the record stop naming their copies. The files are
         // removed last, because a start that misses a named generation fails.
         if generations.first < first {
@@ -361,8 +390,11 @@ impl Journal {
             save(newer.into())?;
             *generations = newer;
         }
+
+        let kept = first - u64::from(spare.is_some())..=generations.last;
+        *self.spare.lock() = spare;
         // No start reads what stays, and the next rotation removes it.
-        let removed = generation::remove_except(&*self.storage, &self.root, generations.numbers());
+        let removed = generation::remove_except(&*self.storage, &self.root, kept);
         if let Err(error) = removed {
             tracing::warn!(%error, "could not remove an old file; will retry");
         }
@@ -370,17 +402,19 @@ impl Journal {
     }
 
     /// The record names a generation only when its copies are durable, so no start reads a part of
-    /// them.
+    /// them. Returns the generation that has ended.
     fn begin_generation(
         &self,
         generations: &mut JournalRecord,
         save: SaveRecord<'_>,
-    ) -> Result<(), WriteError> {
+        spare: Option<RetiredLog>,
+    ) -> Result<Option<RetiredLog>, WriteError> {
         let newer = JournalRecord {
             last: generations.last.saturating_add(1),
             ..*generations
         };
-        let mut next = Generation::create(&self.storage, &self.root, newer.id(newer.last))?;
+        let mut next = Generation::create(&self.storage, &self.root, newer.id(newer.last), spare)?;
+
         // Locked until the new generation is the current one. Otherwise a log could be opened and
         // append to the old one, and the copies made here would count as its newer entries.
         let unrestored = self.unrestored.lock();
@@ -392,6 +426,7 @@ impl Journal {
             }
         }
         next.append(write)?;
+
         // A record that found no space may still be saved with a later one. So its generation must
         // stay, and neither generation may take appends: this one may never be read, and the old
         // one may be read before these copies.
@@ -401,6 +436,6 @@ impl Journal {
         let ended = std::mem::replace(&mut *self.current.lock(), successor);
         drop(unrestored);
         saved?;
-        ended.map_or(Ok(()), Generation::end)
+        ended.map(Generation::end).transpose()
     }
 }

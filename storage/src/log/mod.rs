@@ -20,6 +20,7 @@ mod preallocation;
 mod reader;
 mod recovery;
 mod replica_file;
+mod retired;
 mod sealed;
 mod segment_file;
 mod segment_state;
@@ -40,6 +41,7 @@ pub(crate) use open::{OpenContext, open_with};
 pub use open::{OpenedLog, Recovery, open_committed_log, open_log, open_observed_log};
 pub use reader::{LogReader, ReadOutcome, SegmentInfo};
 pub use recovery::TornTail;
+pub(crate) use retired::RetiredLog;
 pub(crate) use snapshot::installed_files;
 pub use snapshot::{
     InstallError, SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError,

@@ -164,6 +164,8 @@ pub(crate) struct OpenContext<'a> {
     pub(crate) shared: Option<&'a Arc<SharedLog>>,
     /// The journal's copies of the entries of a replica.
     pub(crate) copies: Option<(LogIdentity, &'a [ChainedEntry])>,
+    /// This process has just made the log from a retired one, whose blocks it must keep.
+    pub(crate) is_recycled: bool,
 }
 
 /// Opens a log, with what is already known of it.
@@ -211,6 +213,7 @@ pub(crate) fn open_with(
     // Entries that only the journal has were acknowledged too, so they count towards the end.
     let (lost, end) = continuation(scan.segment.end, evidence.copies);
     evidence.check(&**storage, dir, &scan, &end)?;
+
     let mut torn = scan.torn().cloned();
     if scan.is_blank()
         && let Some(older) = sealed.pop_back()
@@ -218,7 +221,13 @@ pub(crate) fn open_with(
         scan = undo_roll(&**storage, dir, scan, older, end_time(&sealed), identity)?;
         torn = scan.torn().cloned().or(torn);
     }
-    scan.make_durable(&**storage)?;
+
+    if known.is_recycled {
+        assert!(scan.is_blank(), "no old frame continues a recycled log");
+    } else {
+        scan.make_durable(&**storage)?;
+    }
+
     // A log that goes through the journal is not flushed, so its torn end is expected.
     let torn = torn.filter(|_| lost.is_empty());
     let crc = scan.crc;
@@ -229,6 +238,7 @@ pub(crate) fn open_with(
     )?;
     let compacted = open_compacted(storage, dir, config, &state)?;
     let ids = IdFiles::open(storage, dir, identity.tag, end.next_offset)?;
+
     let shared = match shared {
         Some(shared) => {
             // After a snapshot, existing readers continue with the new files. The new generation
@@ -243,12 +253,14 @@ pub(crate) fn open_with(
         }
         None => SharedLog::new(storage, dir, identity, state, compacted, ids),
     };
+
     let mut writer = open_writer(&shared, config, crc);
     restore(&mut writer, &lost)?;
     assert_eq!(
         writer.active_file.durable.length, writer.active_file.end.position,
         "every entry of an opened log is durable"
     );
+
     let recovery = describe(&shared, writer.roller(), indices, newest, torn);
     let reader = LogReader::new(shared);
     Ok(OpenedLog {

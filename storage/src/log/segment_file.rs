@@ -10,7 +10,8 @@ use crate::file::{Fault, File, Staged, Storage};
 use crate::identity::LogIdentity;
 use crate::layout::in_memory;
 use crate::segment::{
-    DurableMark, LogCursor, MARK_SECTORS, PAGE, SECTOR, SUCCESSOR_SECTOR, SegmentHeader,
+    DurableMark, LogCursor, MARK_SECTORS, PAGE, REUSE_SECTOR, SECTOR, SUCCESSOR_SECTOR,
+    SegmentHeader, encode_reuse,
 };
 
 /// The header of the first segment after a checkpoint.
@@ -43,6 +44,29 @@ pub(crate) fn stage_segment(
     Ok(staged)
 }
 
+/// As [`stage_segment`], in a file whose frames all have lower indices than the new segment. Also
+/// returns the length of the file.
+pub(super) fn stage_reused(
+    storage: &dyn Storage,
+    staged: Staged,
+    header: &SegmentHeader,
+) -> Result<(Staged, u64), Fault> {
+    let stale = staged.len()?;
+    let start = LogCursor::start(header, HybridTime::new(0));
+    let mut page = first_page(header, DurableMark::at(&start));
+    let mark = encode_reuse(stale, header.fingerprint());
+    put_sector(&mut page, REUSE_SECTOR, &mark);
+
+    if let Err(fault) = staged.write(&page, 0) {
+        if matches!(fault, Fault::Temporary { .. }) {
+            staged.discard(storage)?;
+        }
+        return Err(fault);
+    }
+    staged.flush()?;
+    Ok((staged, stale))
+}
+
 /// Page 0 of a segment, with the same durable mark in both sectors.
 pub(crate) fn first_page(header: &SegmentHeader, mark: DurableMark) -> Vec<u8> {
     let mut page = header.encode();
@@ -59,7 +83,7 @@ pub(crate) fn first_page(header: &SegmentHeader, mark: DurableMark) -> Vec<u8> {
     clippy::indexing_slicing,
     reason = "the positions are constants of the format"
 )]
-pub(super) fn put_sector(page: &mut [u8], at: u64, sector: &[u8]) {
+fn put_sector(page: &mut [u8], at: u64, sector: &[u8]) {
     page[in_memory(at)..][..SECTOR].copy_from_slice(sector);
 }
 

@@ -11,13 +11,13 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_protocol::{HybridTime, LogIndex};
+use quorate_protocol::LogIndex;
 
 use super::preallocation::has_ample_space;
-use super::segment_file::{first_page, put_sector};
+use super::segment_file::stage_reused;
 use super::shared::SharedLog;
 use crate::file::{Fault, Staged, Storage, TEMPORARY, remove_if_exists};
-use crate::segment::{DurableMark, LogCursor, REUSE_SECTOR, SegmentHeader, encode_reuse};
+use crate::segment::SegmentHeader;
 
 /// How long the bytes of a removed segment stay, in a spare file and then after the frames of the
 /// segment that reuses the file.
@@ -140,18 +140,6 @@ impl SpareFiles {
             return Ok(None);
         };
         self.reused = self.files.pop().map(|(_, age)| age);
-        let stale = staged.len()?;
-        let start = LogCursor::start(header, HybridTime::new(0));
-        let mut page = first_page(header, DurableMark::at(&start));
-        let mark = encode_reuse(stale, header.fingerprint());
-        put_sector(&mut page, REUSE_SECTOR, &mark);
-        if let Err(fault) = staged.write(&page, 0) {
-            if matches!(fault, Fault::Temporary { .. }) {
-                staged.discard(storage)?;
-            }
-            return Err(fault);
-        }
-        staged.flush()?;
-        Ok(Some((staged, stale)))
+        stage_reused(storage, staged, header).map(Some)
     }
 }

@@ -1,5 +1,7 @@
 //! The journal: entries that it has made durable are in their logs after any crash.
 
+mod reuse;
+
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

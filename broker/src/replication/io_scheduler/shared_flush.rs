@@ -22,6 +22,9 @@
 //! of the journal, then takes `unflushed` and flushes these logs, and only then removes the ended
 //! generations. In this order, every log with a copy in an ended generation is in the list. A log
 //! that is added later has its copies in the new generation, and waits for the next rotation.
+//!
+//! The journal's flushes wait behind those of the logs. So a rotation flushes one log at a time,
+//! and a busy log is flushed early, whenever its *backlog* of unflushed bytes has grown large.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
@@ -56,6 +59,9 @@ const LIMITED_JOURNAL_WRITE_MAX: usize = 16 << 10;
 /// The largest write that goes through the journal while small writes add up to a high rate. Above
 /// it, a flush of its own costs less than writing the bytes twice.
 const BUSY_JOURNAL_WRITE_MAX: usize = 32 << 10;
+/// That holds only up to this backlog, which the flush would write too. After a short stall all
+/// logs have a larger write, and flushing all backlogs at once would cause a long stall.
+const BUSY_BACKLOG_MAX: u64 = 256 << 10;
 
 /// The groups that use the journal.
 #[derive(Debug, Default)]
@@ -71,7 +77,7 @@ pub(super) struct JournalQueue {
 impl<M: StateMachine> IoScheduler<M> {
     /// Whether the next step of a group is a write that belongs in the journal.
     pub(super) fn can_share_flush(&self, files: &GroupFiles) -> bool {
-        let bytes_max = self.journal_write_max(self.is_journal_busy());
+        let bytes_max = self.journal_write_max_of(files);
         files.durability == Durability::Flush
             && self.journal_policy.lock().accepts()
             && files.queue.lock().has_only_appends_within(bytes_max)
@@ -80,6 +86,11 @@ impl<M: StateMachine> IoScheduler<M> {
 
     pub(super) fn is_journal_busy(&self) -> bool {
         self.journal_policy.lock().is_busy()
+    }
+
+    fn journal_write_max_of(&self, files: &GroupFiles) -> usize {
+        let is_flush_cheap = files.backlog.load(Ordering::Relaxed) <= BUSY_BACKLOG_MAX;
+        self.journal_write_max(is_flush_cheap && self.is_journal_busy())
     }
 
     /// The largest write that is worth a copy in the journal.
@@ -169,12 +180,14 @@ impl<M: StateMachine> IoScheduler<M> {
         if staged.is_empty() {
             return Ok(());
         }
+
         let length = self.journal.append(write)?;
         // The journal has no generation or no space. The entries are in their logs already, so a
         // flush of each makes them durable.
         if length.is_none() {
             staged.iter().try_for_each(|(files, _)| files.flush_log())?;
         }
+
         // Another thread may have met an error during the flush.
         if self.is_poisoned() {
             return Ok(());
@@ -186,6 +199,7 @@ impl<M: StateMachine> IoScheduler<M> {
                 number: job.number,
             })
         }));
+
         let generation_age = self.journal_policy.lock().generation_age();
         for (_, job) in &staged {
             self.metrics.group_commit_records.observe(job.records());
@@ -197,6 +211,7 @@ impl<M: StateMachine> IoScheduler<M> {
         if length.is_some() {
             self.metrics.journal_writes.add(staged.len() as u64);
         }
+
         let rotation = self.journal_policy.lock().appended(length);
         self.start_rotation(rotation);
         Ok(())
@@ -210,15 +225,21 @@ impl<M: StateMachine> IoScheduler<M> {
         let mut writer = files.writer.try_lock()?;
         let writer = writer.as_mut()?;
         let job = files.queue.lock().next_write(self.batch_bytes_max)?;
+
+        let bytes = job.bytes() as u64;
+        let backlog = files.backlog.load(Ordering::Relaxed);
         // More jobs may have been queued since the group was sent here.
-        let is_worth_a_copy = job.bytes() <= self.journal_write_max(self.is_journal_busy());
+        let is_worth_a_copy = job.bytes() <= self.journal_write_max_of(files);
         if !job.is_small_append()
             || !is_worth_a_copy
+            || self.journal_policy.lock().claim_early_flush(bytes, backlog)
             || !Journal::stage(write, writer, &job.entries)
         {
             files.queue.lock().writes.push_front(job);
             return None;
         }
+
+        files.backlog.store(backlog + bytes, Ordering::Relaxed);
         if !files.in_journal.swap(true, Ordering::Relaxed) {
             let unflushed = &mut self.journal_queue.lock().unflushed;
             unflushed.push(Arc::downgrade(files));
@@ -259,8 +280,9 @@ impl<M: StateMachine> IoScheduler<M> {
     fn rotate(&self, rotation: Rotation) {
         let _alone = self.rotating.lock();
         let begin = self.check_journal_space()
-            && rotation == Rotation::Begin
+            && rotation != Rotation::End
             && !self.journal_policy.lock().is_closed();
+
         let mut done = false;
         self.guarded(|| {
             if self.is_poisoned() {
@@ -271,7 +293,13 @@ impl<M: StateMachine> IoScheduler<M> {
                 self.journal_policy.lock().switched(begin);
                 self.flush_journaled_logs()
             };
-            match self.journal.rotate(begin, &save, flush_logs) {
+            let rotated = if begin && rotation == Rotation::Reuse {
+                self.journal.rotate_reusing(&save, flush_logs)
+            } else {
+                self.journal.rotate(begin, &save, flush_logs)
+            };
+
+            match rotated {
                 Err(WriteError::Temporary { path, source }) => {
                     tracing::warn!(path = %path.display(), error = %source, "could not rotate the journal; will retry");
                 }
@@ -279,6 +307,7 @@ impl<M: StateMachine> IoScheduler<M> {
             }
             Ok(())
         });
+
         let empty = self.journal.is_empty();
         self.journal_policy.lock().rotated(done, empty);
         // The task ticks only while something waits.

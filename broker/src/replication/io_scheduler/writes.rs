@@ -244,6 +244,7 @@ impl<M: StateMachine> IoScheduler<M> {
         match written {
             Ok(()) => {
                 if !job.entries.is_empty() {
+                    files.backlog.store(0, Ordering::Relaxed);
                     self.metrics.group_commit_records.observe(job.records());
                     self.mark_timer.postpone(group, mark_wait(group));
                 }
