@@ -14,6 +14,7 @@ use crate::partition::handle::Partition;
 use crate::partition::registry::{Config, Environment, Registry};
 use crate::partition::retention::Reclaim;
 use crate::partition::scrub::Scrubber;
+use crate::partition::scrub_schedule::SCHEDULE_FILE;
 use crate::replication::GroupError;
 
 /// How long retention waits for one partition before it continues with the next.
@@ -29,7 +30,9 @@ impl Registry {
         let clock = Arc::clone(&environment.clock);
         let metrics = Arc::clone(&environment.metrics);
         let interval = config.retention_interval;
+        let schedule_file = config.data_dir.join(SCHEDULE_FILE);
         let registry = Self::without_tasks(config, environment);
+
         let compactor = Compactor {
             registry: registry.clone(),
             storage: Arc::clone(&storage),
@@ -39,7 +42,9 @@ impl Registry {
             Task::background("compaction"),
             compactor.run(stop.clone()),
         );
+
         let scrubber = Scrubber {
+            schedule_file,
             registry: registry.clone(),
             storage,
             clock: Arc::clone(&clock),
@@ -50,10 +55,12 @@ impl Registry {
             Task::background("scrubbing"),
             scrubber.run(stop.clone()),
         );
+
         let promotion = stop
             .clone()
             .run_until_cancelled_owned(registry.clone().promote_copies());
         metrics.start_task(&tracker, Task::background("promotion"), promotion);
+
         let retained = registry.clone();
         metrics.start_task(&tracker, Task::background("retention"), async move {
             while stop
@@ -74,6 +81,7 @@ impl Registry {
         let all = self.all();
         // No other task visits the idle partitions.
         self.count_logs(&all);
+
         for partition in all {
             let spec = partition.spec();
             // A copy takes records also when its quota is full.
@@ -87,6 +95,7 @@ impl Registry {
             } else {
                 Reclaim::Soon
             };
+
             // On a full disk a proposal waits for space, which the other partitions must be able to
             // free. After the timeout the proposal may still be applied; the next run sees the
             // result.

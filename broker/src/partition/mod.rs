@@ -41,6 +41,7 @@ mod retention;
 mod rounded_permit;
 mod rules;
 mod scrub;
+mod scrub_schedule;
 mod segment_ages;
 mod space;
 mod spec;

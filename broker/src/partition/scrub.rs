@@ -2,13 +2,14 @@
 //!
 //! | occasion | it reads | result |
 //! |---|---|---|
-//! | each hour | all replicas, slowly | damage is found before the records are needed |
+//! | a replica has rested | that replica, slowly | damage is found before the records are needed |
 //! | a read has failed | that file, until it passes | the mark of damage is confirmed or withdrawn |
 //! | another broker asks | one replica, at full speed | another replica may be given up for this one |
 //!
 //! No check has a deadline. If the disk hangs, nothing is proved, and so nothing is given up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,19 +17,23 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorate_protocol::internal::levels::{CHECK_PROGRESS_LEVEL, LATER_CHECKPOINT_LEVEL};
 use quorate_protocol::{GroupId, ReplicaId};
-use quorate_storage::{CheckScope, DeviceCheck, IoPool, LogReader, ReadError, Storage};
+use quorate_storage::{
+    CheckScope, DeviceCheck, IoPool, LogReader, ReadError, Storage, read_file, write_file,
+};
 use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::partition::handle::Partition;
 use crate::partition::registry::Registry;
+use crate::partition::scrub_schedule::{ScrubSchedule, rest_time};
 use crate::replication::unreadable::report_read_error;
 
 /// Interval between searches for replicas to read.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum time between two regular reads of the same replica.
-const REPEAT_AFTER: Duration = Duration::from_secs(3_600);
+/// The longest file of a schedule, enough for 200,000 replicas. With less free space none is saved,
+/// because it would take the reserve of a full disk.
+const SCHEDULE_BYTES_MAX: usize = 8 << 20;
 /// A step counts as at least so many bytes of the scrub rate, because it costs a seek.
 const STEP_BYTES_MIN: u64 = 256 << 10;
 /// The shortest pause after a failed check. It is so long that the next failure counts as damage.
@@ -85,6 +90,7 @@ pub(crate) struct Scrubber {
     pub(crate) registry: Registry,
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) schedule_file: PathBuf,
     /// Held during a step, so that other work on the background pool waits for one at most.
     pub(crate) turn: Mutex<()>,
 }
@@ -98,7 +104,8 @@ impl Scrubber {
     /// The checks take turns, so that a small one does not wait for a large one. Never returns.
     async fn serve_requests(&self) {
         let worklists = self.registry.worklists();
-        let (mut running, mut checks) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut running = BTreeSet::new();
+        let mut checks = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
@@ -145,7 +152,8 @@ impl Scrubber {
     }
 
     async fn prove(&self, partition: &Partition) -> Result<(), ReadError> {
-        let (health, began) = (partition.health(), self.clock.monotonic());
+        let health = partition.health();
+        let began = self.clock.monotonic();
         if health.needs_check() {
             let advanced = || health.note_check_progress();
             self.read(partition.log(), &CheckScope::All, advanced)
@@ -157,7 +165,8 @@ impl Scrubber {
 
     /// Withdraws the mark of a replica if the device does not confirm it.
     async fn review(&self, partition: &Partition) -> Result<(), ReadError> {
-        let (health, log) = (partition.health(), partition.log());
+        let health = partition.health();
+        let log = partition.log();
         if !self.read_reported(log).await? {
             if !health.has_revocable_damage() {
                 return Ok(());
@@ -213,51 +222,129 @@ impl Scrubber {
     async fn read_regularly(&self) {
         self.registry.started().await;
 
-        let mut read: BTreeMap<GroupId, (ReplicaId, Duration)> = BTreeMap::new();
+        // Later steps of the wall clock change no rest.
+        let started_at = Duration::from_micros(self.clock.now_micros());
+        let started = self.clock.monotonic();
+        let now = || started_at + self.clock.monotonic().saturating_sub(started);
+        let mut schedule = self.load_schedule(started_at).await;
+
         // It also changes when a replica is published.
         let mut changes = self.registry.leadership_changes();
         let mut repeat_at = Duration::ZERO;
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
-            if !changes.has_changed().unwrap_or(true) && self.clock.monotonic() < repeat_at {
-                continue;
+            if changes.has_changed().unwrap_or(true) || now() >= repeat_at {
+                changes.mark_unchanged();
+                repeat_at = self.read_due(&mut schedule, &now).await;
             }
-            changes.mark_unchanged();
-            let partitions = self.registry.all();
-            read.retain(|group, _| self.registry.by_group(*group).is_some());
-            for partition in partitions {
-                let group = partition.spec().group;
-                let replica = partition.spec().replica;
-                let now = self.clock.monotonic();
-                let scope = match read.get(&group).filter(|(known, _)| *known == replica) {
-                    Some((_, at)) if now.saturating_sub(*at) < REPEAT_AFTER => continue,
-                    Some(_) => CheckScope::All,
-                    None => CheckScope::Sealed,
-                };
-                let reading = self.read_slowly(&partition, &scope);
-                partition.closed().run_until_cancelled(reading).await;
-                read.insert(group, (replica, now));
-            }
-            let oldest = read.values().map(|(_, at)| *at).min();
-            repeat_at = oldest.unwrap_or_default() + REPEAT_AFTER;
         }
     }
 
+    /// Reads the replicas that have rested. Returns the time of the next pass.
+    async fn read_due(&self, schedule: &mut ScrubSchedule, now: impl Fn() -> Duration) -> Duration {
+        let mut groups = BTreeMap::new();
+        let mut stored_bytes = 0;
+        for partition in self.registry.all() {
+            groups.insert(partition.spec().replica, partition.spec().group);
+            stored_bytes += partition.log().bytes().get();
+        }
+        let rest = rest_time(stored_bytes, self.registry.scrub_rate());
+        let open = groups.keys().copied().collect();
+
+        for replica in schedule.begin_pass(&open, rest, now()) {
+            let found = groups
+                .get(&replica)
+                .and_then(|group| self.registry.by_group(*group));
+            let Some(partition) = found.filter(|found| found.spec().replica == replica) else {
+                continue;
+            };
+
+            let reading = self.read_slowly(&partition, schedule);
+            if partition
+                .closed()
+                .run_until_cancelled(reading)
+                .await
+                .is_some()
+            {
+                schedule.finish(replica, now());
+                self.save_schedule(schedule).await;
+            }
+        }
+        schedule.next_pass(rest, now())
+    }
+
     /// Keeps to the scrub rate, and continues after a failure.
-    async fn read_slowly(&self, partition: &Partition, scope: &CheckScope) {
-        let mut check = self.begin(partition.log(), scope);
+    async fn read_slowly(&self, partition: &Partition, schedule: &mut ScrubSchedule) {
+        let replica = partition.spec().replica;
+        let progress = schedule.progress(replica);
+        if progress.next_file.is_none() {
+            progress.has_failed = false;
+        }
+        let scope = match progress.finished_at {
+            Some(_) => CheckScope::All,
+            None => CheckScope::Sealed,
+        };
+        let mut check = self
+            .begin(partition.log(), &scope)
+            .resuming_at(progress.next_file.as_deref());
+
         while !check.is_done() {
             let Some((rest, read)) = self.step(check).await else {
+                schedule.progress(replica).has_failed = true;
                 return;
             };
             check = rest;
             let bytes = read.unwrap_or_else(|error| {
+                schedule.progress(replica).has_failed = true;
                 partition.health().note_failed_check(&error);
                 let partition = partition.spec().label();
                 tracing::warn!(partition, %error, "could not check stored records; continuing behind them");
                 0
             });
+
+            schedule.count_read(bytes.max(STEP_BYTES_MIN));
+            if let Some(name) = check.next_file() {
+                schedule.progress(replica).next_file = Some(name.to_owned());
+                self.save_schedule(schedule).await;
+            }
             tokio::time::sleep(step_pause(bytes, self.registry.scrub_rate())).await;
+        }
+    }
+
+    async fn load_schedule(&self, now: Duration) -> ScrubSchedule {
+        let storage = Arc::clone(&self.storage);
+        let path = self.schedule_file.clone();
+        let read = move || read_file(&*storage, &path, SCHEDULE_BYTES_MAX);
+
+        match self.in_background(read).await {
+            Some(Ok(Some(bytes))) => ScrubSchedule::decode(&String::from_utf8_lossy(&bytes), now),
+            Some(Ok(None)) | None => ScrubSchedule::default(),
+            Some(Err(error)) => {
+                let path = self.schedule_file.display();
+                tracing::warn!(%path, %error, "could not read the scrubber's progress; checking all replicas");
+                ScrubSchedule::default()
+            }
+        }
+    }
+
+    /// Does nothing while little was read since the last time.
+    async fn save_schedule(&self, schedule: &mut ScrubSchedule) {
+        let Some(text) = schedule.take_unsaved() else {
+            return;
+        };
+        let storage = Arc::clone(&self.storage);
+        let path = self.schedule_file.clone();
+        let write = move || {
+            let space = storage.space(path.parent().unwrap_or(&path))?;
+            if space.free < SCHEDULE_BYTES_MAX as u64 {
+                return Ok(());
+            }
+            write_file(&*storage, &path, text.as_bytes())
+        };
+
+        if let Some(Err(error)) = self.in_background(write).await {
+            let path = self.schedule_file.display();
+            tracing::warn!(%path, %error, "could not save the scrubber's progress; will retry");
         }
     }
 
@@ -266,15 +353,23 @@ impl Scrubber {
         DeviceCheck::new(log, scope).accepting_later_checkpoint(accepts)
     }
 
-    /// Does one step on the background pool; `None` if it has panicked, or the broker stops.
     async fn step(&self, mut check: DeviceCheck) -> Option<(DeviceCheck, Result<u64, ReadError>)> {
+        let step = move || {
+            let read = check.step();
+            (check, read)
+        };
+        self.in_background(step).await
+    }
+
+    /// Runs work on the background pool; `None` if it has panicked, or the broker stops.
+    async fn in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let _turn = self.turn.lock().await;
         let (sender, receiver) = oneshot::channel();
-        let work = move || {
-            let read = check.step();
-            // The scrubber may have been stopped.
-            drop(sender.send((check, read)));
-        };
+        // The scrubber may have been stopped.
+        let work = move || drop(sender.send(work()));
         self.storage.submit(IoPool::Background, Box::new(work));
         receiver.await.ok()
     }

@@ -119,6 +119,25 @@ impl DeviceCheck {
         self
     }
 
+    /// Reads the files by descending name, beginning at `first` if an earlier check got that far.
+    /// In this order, new segments do not keep an often interrupted check from ending.
+    #[must_use]
+    pub fn resuming_at(mut self, first: Option<&str>) -> Self {
+        self.files.sort_by(|one, other| one.path.cmp(&other.path));
+        if let Some(first) = first {
+            let first = self.log.dir().join(first);
+            self.files.retain(|file| file.path <= first);
+        }
+        self
+    }
+
+    /// The name of the file that the next step begins; `None` within a file, and at the end.
+    #[must_use]
+    pub fn next_file(&self) -> Option<&str> {
+        let next = self.files.last().filter(|_| self.position.at == 0)?;
+        next.path.file_name()?.to_str()
+    }
+
     /// Whether no file is left.
     #[must_use]
     pub const fn is_done(&self) -> bool {

@@ -115,3 +115,33 @@ fn later_checkpoint_replaces_the_first_only_if_accepted() {
     });
     assert_eq!(failed, [1, 0]);
 }
+
+#[test]
+fn check_that_resumes_after_each_file_covers_a_growing_log() {
+    let (memory, storage) = memory();
+    let mut log = create(&storage, 8_000);
+    // Each entry fills a segment.
+    let all = entries(30, 5_000);
+    let (old, new) = all.split_at(5);
+    log.writer.write(old, true).unwrap();
+    let damaged = [5, 4, 3, 2].map(segment);
+    for path in &damaged {
+        memory.plant(path, b"damaged");
+    }
+
+    let mut next = None::<String>;
+    let mut failed = Vec::new();
+    for growth in new.chunks(2) {
+        let mut check =
+            DeviceCheck::new(&log.reader, &CheckScope::All).resuming_at(next.as_deref());
+        if let Err(ReadError::Damaged { path, .. }) = check.step() {
+            failed.push(path);
+        }
+        if check.is_done() {
+            return assert_eq!(failed, damaged);
+        }
+        next = check.next_file().map(str::to_owned);
+        log.writer.write(growth, true).unwrap();
+    }
+    panic!("the check does not end");
+}
