@@ -5,7 +5,10 @@ use crate::source;
 /// (what may be named, where: path prefixes)
 const HOMES: [(&[&str], &[&str]); 21] = [
     (&["opentelemetry"], &["sdk/src/telemetry/", "examples/"]),
-    (&["prometheus_client"], &["broker/src/metrics/"]),
+    (
+        &["prometheus_client"],
+        &["broker/src/metrics/", "cli/src/process/copy_metrics.rs"],
+    ),
     (&["raft", "protobuf", "slog"], &["broker/src/replication/"]),
     (
         &[

@@ -1,8 +1,9 @@
 //! The Prometheus metrics of `mirror` and `backup create --follow`, over plain HTTP. They hold
 //! numbers only, no names.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::fmt::Write;
+use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,16 +13,22 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, http};
 use hyper_util::rt::TokioIo;
+use prometheus_client::encoding::text;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use quorate_copy::{CopyProgress, Counters, clock};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::failure::Failure;
 
-/// Further connections wait in the kernel's queue.
-const CONNECTIONS_MAX: usize = 16;
+/// A further connection closes the oldest one, so idle connections cannot delay a scrape.
+const CONNECTIONS_MAX: usize = 64;
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// The option that enables the metrics.
 #[derive(Debug, clap::Args)]
@@ -60,6 +67,7 @@ impl MetricsOption {
             })
         };
         let listener = self.metrics_listen.map(listen).transpose()?;
+
         let metrics = CopyMetrics {
             kind,
             interval,
@@ -68,7 +76,7 @@ impl MetricsOption {
         };
         Ok(async move {
             match listener {
-                Some(listener) => metrics.accept(listener).await,
+                Some(listener) => metrics.accept(listener, REQUEST_TIMEOUT).await,
                 None => std::future::pending().await,
             }
         })
@@ -76,22 +84,30 @@ impl MetricsOption {
 }
 
 impl CopyMetrics {
-    async fn accept(self, listener: TcpListener) -> Infallible {
+    async fn accept(self, listener: TcpListener, request_timeout: Duration) -> Infallible {
         let mut answers = JoinSet::new();
+        let mut oldest_first = VecDeque::<AbortHandle>::new();
         loop {
-            if answers.len() >= CONNECTIONS_MAX {
-                answers.join_next().await;
-            }
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    let answer = self.clone().answer(stream);
-                    answers.spawn(tokio::time::timeout(REQUEST_TIMEOUT, answer));
-                }
+            let stream = match listener.accept().await {
+                Ok((stream, _)) => stream,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection for metrics; will retry");
-                    tokio::time::sleep(REQUEST_TIMEOUT).await;
+                    tokio::time::sleep(request_timeout).await;
+                    continue;
                 }
+            };
+
+            // The failure of a connection concerns only its caller.
+            while answers.try_join_next().is_some() {}
+            oldest_first.retain(|answer| !answer.is_finished());
+            if oldest_first.len() >= CONNECTIONS_MAX
+                && let Some(oldest) = oldest_first.pop_front()
+            {
+                oldest.abort();
             }
+
+            let answer = tokio::time::timeout(request_timeout, self.clone().answer(stream));
+            oldest_first.push_back(answers.spawn(answer));
         }
     }
 
@@ -107,92 +123,81 @@ impl CopyMetrics {
             .await
     }
 
+    /// For `HEAD`, hyper leaves the body out.
     fn response(&self, request: &Request<Incoming>) -> http::Result<Response<String>> {
-        let (status, body) = if request.method() == Method::GET && request.uri() == "/metrics" {
-            (StatusCode::OK, self.text(&self.progress.get()))
-        } else {
-            (
-                StatusCode::NOT_FOUND,
-                "only GET /metrics exists\n".to_owned(),
-            )
+        let respond = |status: StatusCode, content_type: &str, body: String| {
+            Response::builder()
+                .status(status)
+                .header(CONTENT_TYPE, content_type)
+                .body(body)
         };
-        Response::builder()
-            .status(status)
-            .header(CONTENT_TYPE, "text/plain; version=0.0.4")
-            .body(body)
+
+        let is_read = [Method::GET, Method::HEAD].contains(request.method());
+        if !is_read || request.uri().path() != "/metrics" {
+            let help = "only GET /metrics and HEAD /metrics exist\n";
+            return respond(StatusCode::NOT_FOUND, PLAIN_TEXT, help.to_owned());
+        }
+
+        match self.text(&self.progress.get()) {
+            Ok(text) => respond(StatusCode::OK, OPEN_METRICS, text),
+            Err(error) => {
+                let message = format!("cannot encode the metrics: {error}\n");
+                respond(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, message)
+            }
+        }
     }
 
-    fn text(&self, counters: &Counters) -> String {
+    fn text(&self, counters: &Counters) -> Result<String, fmt::Error> {
+        let labels = [("kind".into(), self.kind.into())];
+        let mut registry = Registry::with_prefix_and_labels("quorate_copy", labels.into_iter());
+
         let lag = clock::age_of(counters.complete_until_us.unwrap_or(self.started_us));
-        let seconds = |time: Duration| format!("{:.3}", time.as_secs_f64());
-        let metrics = [
-            (
-                "lag_seconds",
-                seconds(lag),
-                "Time since the last complete round began, or since the start.",
-            ),
-            (
-                "interval_seconds",
-                seconds(self.interval),
-                "Time between the starts of two rounds.",
-            ),
-            (
-                "incomplete_partitions",
-                counters.incomplete_partitions.to_string(),
-                "Partitions that the last round did not copy to their end.",
-            ),
-            (
-                "rounds_total",
-                counters.rounds.to_string(),
-                "Finished rounds.",
-            ),
-            (
-                "failed_rounds_total",
-                counters.failed_rounds.to_string(),
-                "Rounds that ended with an error.",
-            ),
-            (
-                "lost_files_total",
-                counters.lost_files.to_string(),
-                "Files of the backup that were found missing or damaged.",
-            ),
-            (
-                "records_total",
-                counters.records.to_string(),
-                "Copied records.",
-            ),
-            (
-                "bytes_total",
-                counters.bytes.to_string(),
-                "Bytes of copied batches.",
-            ),
-            (
-                "missed_records_total",
-                counters.missed_records.to_string(),
-                "Records that the source deleted before they were copied.",
-            ),
-            (
-                "released_records_total",
-                counters.released_records.to_string(),
-                "Finished jobs that group.release deleted before they were copied.",
-            ),
-        ];
-        let (mut text, kind) = (String::new(), self.kind);
-        for (name, value, help) in metrics {
-            let form = if name.ends_with("_total") {
-                "counter"
-            } else {
-                "gauge"
-            };
-            let name = format!("quorate_copy_{name}");
-            // Writing to a string cannot fail.
-            writeln!(
-                text,
-                "# HELP {name} {help}\n# TYPE {name} {form}\n{name}{{kind=\"{kind}\"}} {value}"
-            )
-            .unwrap_or_default();
-        }
-        text
+        registry.register(
+            "lag_seconds",
+            "Time since the last complete round began, or since the start",
+            ConstGauge::new(lag.as_secs_f64()),
+        );
+        registry.register(
+            "interval_seconds",
+            "Time between the starts of two rounds",
+            ConstGauge::new(self.interval.as_secs_f64()),
+        );
+        registry.register(
+            "incomplete_partitions",
+            "Partitions that the last round did not copy to their end",
+            ConstGauge::new(counters.incomplete_partitions),
+        );
+
+        // The encoder appends `_total` to the name of a counter.
+        let mut count =
+            |name, help, value: u64| registry.register(name, help, ConstCounter::new(value));
+        count("rounds", "Finished rounds", counters.rounds);
+        count(
+            "failed_rounds",
+            "Rounds that ended with an error",
+            counters.failed_rounds,
+        );
+        count(
+            "lost_files",
+            "Files of the backup that were found missing or damaged",
+            counters.lost_files,
+        );
+        count("records", "Copied records", counters.records);
+        count("bytes", "Bytes of copied batches", counters.bytes);
+        count(
+            "missed_records",
+            "Records that the source deleted before they were copied",
+            counters.missed_records,
+        );
+        count(
+            "released_records",
+            "Finished jobs that group.release deleted before they were copied",
+            counters.released_records,
+        );
+
+        let mut encoded = String::new();
+        text::encode(&mut encoded, &registry)?;
+        Ok(encoded)
     }
 }
 
@@ -201,6 +206,9 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    const SCRAPE: &str = "GET /metrics HTTP/1.1\r\n\r\n";
+    const NO_TIMEOUT: Duration = Duration::MAX;
 
     fn metrics() -> CopyMetrics {
         CopyMetrics {
@@ -211,9 +219,37 @@ mod tests {
         }
     }
 
+    /// Serves until the runtime of the test ends.
+    async fn start(request_timeout: Duration) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(metrics().accept(listener, request_timeout));
+        address
+    }
+
+    async fn read_until_closed(stream: &mut TcpStream) -> String {
+        let mut response = String::new();
+        tokio::time::timeout(
+            Duration::from_secs(60),
+            stream.read_to_string(&mut response),
+        )
+        .await
+        .expect("the server closes the connection")
+        .unwrap();
+        response
+    }
+
+    async fn ask(address: SocketAddr, request: &str) -> String {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        read_until_closed(&mut stream).await
+    }
+
     #[test]
     fn alerts_and_page_name_the_metrics_that_exist() {
-        let text = metrics().text(&Counters::default());
+        let text = metrics().text(&Counters::default()).unwrap();
+        let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let names = |text: &str| -> std::collections::BTreeSet<String> {
             let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
             words
@@ -225,33 +261,75 @@ mod tests {
             let docs = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
             names(&std::fs::read_to_string(format!("{docs}/{name}")).unwrap())
         };
-        assert_eq!(page("reference/metrics.md"), names(&text));
-        assert!(page("operations/monitoring/alerts.yml").is_subset(&names(&text)));
+
+        let served = names(&samples.join("\n"));
+        assert_eq!(page("reference/metrics.md"), served);
+        assert!(page("operations/monitoring/alerts.yml").is_subset(&served));
+        assert!(
+            samples
+                .iter()
+                .all(|line| line.contains(r#"{kind="mirror"} "#))
+        );
     }
 
     #[tokio::test]
     async fn other_paths_and_long_requests_are_refused() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let mut server = JoinSet::new();
-        server.spawn(metrics().accept(listener));
+        let address = start(NO_TIMEOUT).await;
         let long = "x".repeat(REQUEST_BYTES_MAX);
-        let requests = [
-            ("GET /metrics HTTP/1.1\r\n\r\n", "200"),
+
+        for (request, status) in [
+            (SCRAPE, "200"),
             ("GET / HTTP/1.1\r\n\r\n", "404"),
             ("POST /metrics HTTP/1.1\r\n\r\n", "404"),
             (long.as_str(), "431"),
-        ];
-        for (request, status) in requests.into_iter().cycle().take(CONNECTIONS_MAX + 2) {
-            let mut stream = TcpStream::connect(address).await.unwrap();
-            stream.write_all(request.as_bytes()).await.unwrap();
-            stream.shutdown().await.unwrap();
-            let mut response = String::new();
-            stream.read_to_string(&mut response).await.unwrap();
+        ] {
+            let response = ask(address, request).await;
             assert!(
                 response.starts_with(&format!("HTTP/1.1 {status}")),
                 "{response}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn head_gets_the_headers_of_a_scrape_and_no_body() {
+        let address = start(NO_TIMEOUT).await;
+
+        let response = ask(address, "HEAD /metrics HTTP/1.1\r\n\r\n").await;
+
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+        assert!(head.contains(OPEN_METRICS), "{head}");
+        assert_eq!(body, "");
+    }
+
+    #[tokio::test]
+    async fn scrape_displaces_only_the_oldest_idle_connection() {
+        let address = start(NO_TIMEOUT).await;
+        let mut oldest = TcpStream::connect(address).await.unwrap();
+        let mut younger = Vec::new();
+        for _ in 1..CONNECTIONS_MAX {
+            younger.push(TcpStream::connect(address).await.unwrap());
+        }
+
+        // The second scrape takes the place that the first has left.
+        for _ in 0..2 {
+            assert!(ask(address, SCRAPE).await.ends_with("# EOF\n"));
+        }
+
+        assert_eq!(read_until_closed(&mut oldest).await, "");
+        for stream in &mut younger {
+            stream.write_all(SCRAPE.as_bytes()).await.unwrap();
+            assert!(read_until_closed(stream).await.ends_with("# EOF\n"));
+        }
+    }
+
+    #[tokio::test]
+    async fn idle_connection_is_closed_after_the_timeout() {
+        let address = start(Duration::from_millis(10)).await;
+
+        let mut idle = TcpStream::connect(address).await.unwrap();
+
+        assert_eq!(read_until_closed(&mut idle).await, "");
     }
 }
