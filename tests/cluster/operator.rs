@@ -59,6 +59,7 @@ impl Operator {
         command.args(line.split_whitespace()).env_clear();
         command
             .envs([FIXED_SPACE])
+            .envs(std::env::vars_os().filter(|(name, _)| name == "QRT_CORES"))
             .envs(long_timeout_variables())
             .env("HOME", self.0.path())
             .current_dir(self.0.path());

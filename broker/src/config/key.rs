@@ -158,9 +158,10 @@ pub(crate) static KEYS: [Key; 78] = [
     key(
         ("node", "threads"),
         Form::CountOrAuto(64),
-        KeyDefault::Value("1"),
-        "Threads for network work. One runs sessions and Raft; further ones take over QUIC and TLS from it. `auto`: one per \
-         core, at most 8. Disks have threads of their own.",
+        KeyDefault::Derived("chosen for the machine", "4"),
+        "Threads for network work. One runs sessions and Raft; further ones take over QUIC and TLS from it. The default is 1 \
+         below 4 cores or 1 GiB, and otherwise one per core and 256 MiB, at most 8. `auto`: one per core, at most 8, on any \
+         machine. Disks have threads of their own.",
     ),
     key(
         ("node", "initial_access"),
@@ -260,7 +261,7 @@ pub(crate) static KEYS: [Key; 78] = [
         ("storage", "scrub_bytes_per_second"),
         number(Unit::Byte, MIB, GIB),
         KeyDefault::Value("32MiB"),
-        "Rate at which the broker reads its closed segments again to find damage. It begins anew with each replica after an hour, or when it has read all others.",
+        "Rate at which the broker reads its closed segments again to find damage. Each replica then rests ten times as long as reading all of them takes, from an hour to a week.",
     ),
     key(
         ("storage", "disk_warn_percent"),

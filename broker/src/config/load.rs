@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_net::Congestion;
 use quorate_protocol::{BrokerId, ByteSize};
 
+use crate::config::check::Value;
 use crate::config::error::ConfigError;
 use crate::config::files::{CrlFile, read_text};
 use crate::config::gateway::GatewayConfig;
@@ -108,6 +109,17 @@ impl Config {
         }
     }
 
+    /// Uses so many threads unless `node.threads` is set. Without this call the default is one, so
+    /// that a simulated or embedded broker does not depend on the cores of its machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_default_threads(mut self, threads: usize) -> Self {
+        self.settings
+            .derive("node.threads", Value::Number(threads as u64));
+        self.node.threads = NodeConfig::read(&self.settings).threads;
+        self
+    }
+
     /// The address of each broker in `peers`.
     pub(crate) fn peer_addresses(&self) -> BTreeMap<BrokerId, String> {
         let peers = self.peers.iter();
@@ -198,7 +210,7 @@ impl Config {
         mut identity: Vec<IdentityRule>,
     ) -> Self {
         let id: u16 = settings.narrow("node.id");
-        settings.derive("node.name", format!("broker-{id}"));
+        settings.derive("node.name", Value::Text(format!("broker-{id}")));
         for rule in identity
             .iter_mut()
             .filter(|rule| rule.from == NameSource::CommonName)

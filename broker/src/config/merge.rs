@@ -151,10 +151,10 @@ impl Settings {
         self.text(path).parse().unwrap_or(unset)
     }
 
-    /// Sets a default that depends on other settings, unless the key is set.
-    pub(crate) fn derive(&mut self, path: &str, text: String) {
+    /// Sets a default that depends on other settings or the machine, unless the key is set.
+    pub(crate) fn derive(&mut self, path: &str, value: Value) {
         let setting = Setting {
-            value: Value::Text(text),
+            value,
             source: SettingSource::Default,
         };
         self.0.entry(path.to_owned()).or_insert(setting);

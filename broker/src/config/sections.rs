@@ -197,7 +197,8 @@ impl NodeConfig {
                 "auto" => {
                     available_parallelism().map_or(1, |cores| cores.get().min(AUTO_THREADS_MAX))
                 }
-                _ => settings.narrow("node.threads"),
+                // Only `Config::with_default_threads` fills in a default.
+                _ => settings.narrow::<usize>("node.threads").max(1),
             },
         }
     }

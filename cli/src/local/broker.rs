@@ -14,6 +14,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::failure::{Exit, Failure};
 use crate::local::layout;
 use crate::local::layout::Layout;
+use crate::process::cores;
 
 /// How long a broker may take to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -33,6 +34,8 @@ pub(crate) struct BrokerProcess {
     /// Another version's `quorate`; `None`: this program.
     program: Option<PathBuf>,
     arguments: Vec<OsString>,
+    /// Its share of the machine.
+    cores: usize,
     log: PathBuf,
     data_dir: PathBuf,
     addresses: [String; 2],
@@ -84,6 +87,7 @@ impl BrokerProcess {
             id,
             program: None,
             arguments,
+            cores: cores::usable() / usize::from(ports.nodes()),
             log: layout.log(id),
             data_dir: layout.data_dir(id),
             addresses: [ports.client_address(id), ports.peer_address(id)],
@@ -286,6 +290,7 @@ impl BrokerProcess {
             }
         }
         command
+            .env(cores::CORES_VARIABLE, self.cores.to_string())
             .args(&self.arguments)
             .arg("--parent")
             .arg(std::process::id().to_string())

@@ -9,6 +9,7 @@ use rustix::io::Errno;
 
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
+use crate::process::cores;
 
 /// The configuration file of the Debian package and the container image.
 pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/quorate.toml";
@@ -38,14 +39,21 @@ pub(crate) fn read_config(
 }
 
 /// Loads the configuration. `[::]` means every address of the machine, so it becomes `0.0.0.0` if
-/// the kernel has no IPv6: the same manifests then work on every node.
+/// the kernel has no IPv6: the same manifests then work on every node. The default number of
+/// threads follows the cores and the memory.
 fn load_for_machine(
     file: Option<&Path>,
     variables: &[(String, String)],
     flags: &[(String, String)],
     has_ipv6: fn() -> bool,
 ) -> Result<Config, Vec<ConfigError>> {
-    let config = Config::load(file, variables.to_vec(), flags)?;
+    let threads = cores::default_threads(cores::usable());
+    let load = |flags: &[(String, String)]| {
+        Config::load(file, variables.to_vec(), flags)
+            .map(|config| config.with_default_threads(threads))
+    };
+    let config = load(flags)?;
+
     let gateway = config.gateway.as_ref().map(|gateway| gateway.listen);
     let listeners = [
         ("listeners.client", Some(config.listeners.client)),
@@ -61,7 +69,7 @@ fn load_for_machine(
     if for_ipv4.is_empty() || has_ipv6() {
         return Ok(config);
     }
-    Config::load(file, variables.to_vec(), &[flags, &for_ipv4].concat())
+    load(&[flags, &for_ipv4].concat())
 }
 
 fn has_ipv6() -> bool {

@@ -107,7 +107,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         stop_with_parent(parent)?;
     }
     let output = &invocation.output;
-    let config = load(arguments.config.as_deref(), invocation)?;
+    let mut config = load(arguments.config.as_deref(), invocation)?;
     if arguments.print_config {
         return print(&config, output);
     }
@@ -127,9 +127,16 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         gateway::check_for_service(&config, output)?;
         return checked(output);
     }
-    thread_limit::check(&config)?;
+
+    // The log needs a thread too, so the check comes first.
+    let wanted_threads = config.node.threads;
+    config.node.threads = thread_limit::allowed(wanted_threads)?;
     logging::start_broker(config.logging);
+    if config.node.threads < wanted_threads {
+        thread_limit::warn_of_one_thread(wanted_threads);
+    }
     open_files::raise_limit();
+
     let source = Arc::new(ServedConfig {
         file: arguments.config.clone(),
         flags: invocation.overrides.clone(),

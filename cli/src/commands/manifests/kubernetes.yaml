@@ -100,6 +100,9 @@ spec:
             - name: QUORATE_NODE__NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
 @ZONE_VARIABLE@
+            # A broker sees all cores of the node. With a request of 4 or more, set their number here.
+            - name: QUORATE_NODE__THREADS
+              value: "1"
             - name: QUORATE_LISTENERS__ADVERTISE_CLIENT
               value: $(QUORATE_NODE__NAME).@NAME@.@NAMESPACE@.svc:4747
             - name: QUORATE_LISTENERS__ADVERTISE_PEER
