@@ -20,6 +20,9 @@ pub struct Costs {
     pub cpu_us_per_message: Option<f64>,
     /// CPU time of the busiest thread of any broker per acked message.
     pub busiest_thread_us_per_message: Option<f64>,
+    /// Running time of the busiest task in a pool of threads of any broker per acked message. It
+    /// includes waits for a core, and is 0 for brokers without pools.
+    pub busiest_task_us_per_message: Option<f64>,
     /// The threads of the brokers that used CPU time, the busiest first.
     pub threads: Vec<ThreadUsage>,
 }
@@ -43,6 +46,7 @@ pub(crate) struct Activity {
     pub(crate) datagrams_per_s: Option<f64>,
     /// Written bytes, divided by the replicas and the size of a payload.
     pub(crate) disk_payloads_per_s: Option<f64>,
+    pub(crate) busiest_task_us_per_s: Option<f64>,
     pub(crate) threads: Vec<ThreadUsage>,
 }
 
@@ -59,6 +63,7 @@ impl Activity {
             disk_bytes_per_byte: each(self.disk_payloads_per_s),
             cpu_us_per_message: each(micros().reduce(|sum, time| sum + time)),
             busiest_thread_us_per_message: each(micros().next()),
+            busiest_task_us_per_message: each(self.busiest_task_us_per_s),
             threads: self.threads,
         }
     }
@@ -85,6 +90,9 @@ pub(crate) fn spreads(runs: &[Option<&Costs>]) -> Vec<Spread> {
         spread("costs.busiest_thread_us_per_message", |costs| {
             costs.busiest_thread_us_per_message
         }),
+        spread("costs.busiest_task_us_per_message", |costs| {
+            costs.busiest_task_us_per_message.filter(|time| *time > 0.0)
+        }),
     ];
     spreads.into_iter().flatten().collect()
 }
@@ -103,6 +111,7 @@ mod tests {
             flushes_per_s: Some(500.0),
             datagrams_per_s: None,
             disk_payloads_per_s: Some(1_500.0),
+            busiest_task_us_per_s: Some(600_000.0),
             threads: vec![thread(0.25), thread(0.5)],
         }
     }
@@ -115,6 +124,7 @@ mod tests {
         assert_eq!(costs.disk_bytes_per_byte, Some(1.5));
         assert_eq!(costs.cpu_us_per_message, Some(750.0));
         assert_eq!(costs.busiest_thread_us_per_message, Some(500.0));
+        assert_eq!(costs.busiest_task_us_per_message, Some(600.0));
         assert_eq!(activity().costs(0.0).flushes_per_message, None);
     }
 }

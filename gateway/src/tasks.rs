@@ -7,6 +7,8 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use tokio_util::task::TaskTracker;
 
+use crate::host::Host;
+
 /// Takes the name of a task that has panicked, and whether its loss lasts.
 type ReportPanic = dyn Fn(&'static str, bool) + Send + Sync;
 
@@ -15,6 +17,7 @@ type ReportPanic = dyn Fn(&'static str, bool) + Send + Sync;
 pub(crate) struct GatewayTasks {
     pub(crate) tracker: TaskTracker,
     report: Arc<ReportPanic>,
+    timer: Option<Arc<dyn Host>>,
 }
 
 impl GatewayTasks {
@@ -22,6 +25,16 @@ impl GatewayTasks {
         Self {
             tracker: TaskTracker::new(),
             report: Arc::new(report),
+            timer: None,
+        }
+    }
+
+    /// The tasks of a gateway, which report their panics and their running time to its host.
+    pub(crate) fn of(host: &Arc<dyn Host>) -> Self {
+        let informed = Arc::clone(host);
+        Self {
+            timer: Some(Arc::clone(host)),
+            ..Self::new(move |task, is_lasting| informed.note_panic(task, is_lasting))
         }
     }
 
@@ -38,11 +51,16 @@ impl GatewayTasks {
     fn start(&self, name: &'static str, is_lasting: bool, work: impl Future + Send + 'static) {
         let report = Arc::clone(&self.report);
         let caught = AssertUnwindSafe(work).catch_unwind();
-        self.tracker.spawn(caught.map(move |ended| {
+        let task = Box::pin(caught.map(move |ended| {
             if ended.is_err() {
                 report(name, is_lasting);
             }
         }));
+
+        self.tracker.spawn(match &self.timer {
+            Some(host) => host.time_task(task),
+            None => task,
+        });
     }
 }
 

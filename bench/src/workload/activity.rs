@@ -12,6 +12,7 @@ use crate::workers::TargetConfig;
 use crate::workload::context::RunContext;
 
 const FLUSHES: &str = "quorate_fsync_latency_seconds_count ";
+const BUSIEST_TASKS: &str = "quorate_busiest_task_seconds_total{";
 
 struct Counters {
     at: MonotonicTime,
@@ -19,7 +20,40 @@ struct Counters {
     threads: BTreeMap<(String, u32), (String, f64)>,
     datagrams: Option<u64>,
     disk_bytes: Option<u64>,
-    flushes: Option<Vec<(MonotonicTime, u64)>>,
+    brokers: Option<Vec<BrokerSample>>,
+}
+
+/// What the metrics of one broker have counted so far.
+struct BrokerSample {
+    at: MonotonicTime,
+    flushes: u64,
+    /// The seconds of the busiest task of each pool. Brokers before version 0.7 report none.
+    task_seconds: Vec<f64>,
+}
+
+impl BrokerSample {
+    fn parse(metrics: &str) -> Option<Self> {
+        let flushes = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(FLUSHES))?;
+        let tasks = metrics
+            .lines()
+            .filter(|line| line.starts_with(BUSIEST_TASKS));
+        let seconds = tasks.map(|line| line.rsplit_once(' ')?.1.parse().ok());
+        Some(Self {
+            at: MonotonicTime::now(),
+            flushes: flushes.parse().ok()?,
+            task_seconds: seconds.collect::<Option<_>>()?,
+        })
+    }
+
+    fn busiest_task_us_per_s(&self, earlier: &Self) -> Option<f64> {
+        let pools = self.task_seconds.iter().zip(&earlier.task_seconds);
+        let seconds = pools
+            .map(|(after, before)| after - before)
+            .reduce(f64::max)?;
+        (seconds >= 0.0).then(|| seconds * 1e6 / self.at.since(earlier.at).as_secs_f64())
+    }
 }
 
 /// What the brokers do between `from` and `until`. `None` for other brokers than Quorate, and for
@@ -49,13 +83,20 @@ pub(super) async fn measure(
             cores: (cpu_s - before) / seconds,
         })
     });
-    let flushes = first.flushes.zip(last.flushes).and_then(|(first, last)| {
-        first
-            .into_iter()
-            .zip(last)
-            .map(|(first, last)| per_second(first, last))
+
+    let samples = first.brokers.as_ref().zip(last.brokers.as_ref());
+    let samples = samples.map(|(first, last)| first.iter().zip(last));
+    let flushes = samples.clone().and_then(|samples| {
+        samples
+            .map(|(first, last)| per_second((first.at, first.flushes), (last.at, last.flushes)))
             .sum()
     });
+    let busiest_task_us_per_s = samples.and_then(|samples| {
+        samples
+            .filter_map(|(first, last)| last.busiest_task_us_per_s(first))
+            .reduce(f64::max)
+    });
+
     let datagrams = first.datagrams.zip(last.datagrams);
     let disk_bytes = first.disk_bytes.zip(last.disk_bytes);
     let disk_bytes_per_s =
@@ -74,6 +115,7 @@ pub(super) async fn measure(
             .zip(stored_bytes)
             .map(|(written, each)| written / each),
         flushes_per_s: flushes,
+        busiest_task_us_per_s,
         datagrams_per_s: datagrams
             .and_then(|(before, after)| per_second((first.at, before), (last.at, after))),
         threads: threads.collect(),
@@ -98,23 +140,18 @@ async fn read(context: &RunContext<'_>, brokers: &[BrokerId], at: MonotonicTime)
         disk_bytes: machine::device_bytes_written(pids).filter(|_| all_here),
         threads: threads.collect(),
         datagrams: machine::datagrams_sent().filter(|_| context.has_local_servers()),
-        flushes: flushes(context.environment.client, brokers).await,
+        brokers: sample_brokers(context.environment.client, brokers).await,
     }
 }
 
-/// The flushes of each broker so far. `None` unless all brokers tell this client their metrics:
-/// only administrators may ask.
-async fn flushes(client: &Client, brokers: &[BrokerId]) -> Option<Vec<(MonotonicTime, u64)>> {
+/// `None` unless all brokers tell this client their metrics: only administrators may ask.
+async fn sample_brokers(client: &Client, brokers: &[BrokerId]) -> Option<Vec<BrokerSample>> {
     let mut asking = tokio::task::JoinSet::new();
     for &broker in brokers {
         let admin = client.admin();
         asking.spawn(async move {
             let metrics = admin.debug_report(broker, DebugPart::METRICS).await.ok()?;
-            let count = metrics
-                .text
-                .lines()
-                .find_map(|line| line.strip_prefix(FLUSHES))?;
-            Some((broker, (MonotonicTime::now(), count.parse().ok()?)))
+            Some((broker, BrokerSample::parse(&metrics.text)?))
         });
     }
     let counts: Option<BTreeMap<_, _>> = asking.join_all().await.into_iter().collect();

@@ -1,5 +1,5 @@
-//! Measures how busy the thread is that runs sessions and Raft, and reports when it limits the
-//! broker.
+//! Reports when the CPU limits the broker: the thread with sessions and Raft, the threads of the
+//! gateway, or one task in a pool of threads.
 
 use std::sync::Arc;
 use std::thread;
@@ -9,11 +9,11 @@ use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::metadata::LocalStatus;
-use crate::metrics::Metrics;
+use crate::metrics::{BusiestTask, Metrics};
 
 /// Time between two samples.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The share of a core above which the thread counts as busy.
+/// The share of a core above which a thread or a task counts as busy.
 const BUSY_SHARE: f64 = 0.85;
 /// So many busy samples in a row raise the alarm.
 const BUSY_SAMPLES: u32 = 6;
@@ -31,16 +31,26 @@ pub(crate) async fn watch_thread_load(
             clock.thread_cpu()?,
         ))
     };
+    let pools =
+        ["client", "peer", "gateway"].map(|pool| metrics.busiest_task_seconds.of("pool", pool));
+
     let mut busy_samples = 0_u32;
     while let Some((thread, began, cpu_before)) = sample() {
         tokio::time::sleep(INTERVAL).await;
+        let tasks = pools.iter().map(BusiestTask::end_period);
+        let task_time = tasks.fold(Duration::ZERO, Duration::max);
         // A runtime with several threads may have moved this task.
         let Some((_, ended, cpu)) = sample().filter(|(now, ..)| *now == thread) else {
             continue;
         };
+
         let elapsed = ended.saturating_sub(began).max(INTERVAL);
-        let share = cpu.saturating_sub(cpu_before).div_duration_f64(elapsed);
-        metrics.main_thread_busy_ratio.set(share);
+        let main_share = cpu.saturating_sub(cpu_before).div_duration_f64(elapsed);
+        metrics.main_thread_busy_ratio.set(main_share);
+        let share = main_share
+            .max(task_time.div_duration_f64(elapsed))
+            .max(metrics.gateway_busy_ratio.get());
+
         busy_samples = if share > BUSY_SHARE {
             busy_samples.saturating_add(1)
         } else {
@@ -57,6 +67,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
+    use crate::metrics::busiest_task::TaskTime;
 
     /// A thread that has used so much CPU time.
     #[derive(Debug, Default)]
@@ -78,14 +89,41 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn alarm_needs_a_thread_that_stays_busy() {
+        assert_alarm_follows(|clock, _, busy| *clock.0.lock() += busy).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_task_in_any_pool_raises_the_alarm() {
+        for pool in ["client", "peer", "gateway"] {
+            assert_alarm_follows(|_, metrics, busy| {
+                let busiest = metrics.busiest_task_seconds.of("pool", pool);
+                busiest.add(&mut TaskTime::default(), busy);
+            })
+            .await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_gateway_raises_the_alarm() {
+        assert_alarm_follows(|_, metrics, busy| {
+            metrics
+                .gateway_busy_ratio
+                .set(busy.div_duration_f64(INTERVAL));
+        })
+        .await;
+    }
+
+    /// `work` gets the busy time of each interval.
+    async fn assert_alarm_follows(work: impl Fn(&Used, &Metrics, Duration)) {
+        let metrics = Arc::<Metrics>::default();
         let clock = Arc::new(Used::default());
         let status = Arc::new(watch::Sender::default());
-        let watching = watch_thread_load(clock.clone(), Arc::clone(&status), Arc::default());
+        let watching = watch_thread_load(clock.clone(), Arc::clone(&status), Arc::clone(&metrics));
         let load = async {
             tokio::time::sleep(INTERVAL / 2).await;
             let mut alarms = Vec::new();
             for percent in [86, 86, 86, 86, 86, 84, 86, 86, 86, 86, 86, 86, 84] {
-                *clock.0.lock() += INTERVAL * percent / 100;
+                work(&clock, &metrics, INTERVAL * percent / 100);
                 tokio::time::sleep(INTERVAL).await;
                 alarms.push(status.borrow().thread_busy);
             }

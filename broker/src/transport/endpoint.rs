@@ -167,7 +167,13 @@ pub(crate) fn bind(spec: &EndpointSpec<'_>, parts: EndpointParts) -> io::Result<
     stateless_reset::configure(&mut endpoint_config, spec.plane, spec.tls.first_key());
     let runtime = Arc::new(TrackedRuntime {
         handle: tokio::runtime::Handle::current(),
+        plane: spec.plane,
         tracker: parts.tracker,
+        busiest: parts
+            .metrics
+            .busiest_task_seconds
+            .of("pool", spec.plane.name()),
+        clock: parts.clock,
         metrics: parts.metrics,
         cancel: parts.cancel,
     });

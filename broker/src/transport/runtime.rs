@@ -15,15 +15,19 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::metrics::{Metrics, Task};
+use crate::metrics::{BusiestTask, Metrics, Task};
+use crate::transport::Plane;
 use crate::transport::timer::ConnectionTimer;
 
 /// A tokio runtime, with every task of the engine on `tracker`. `cancel` ends all of them.
 #[derive(Debug)]
 pub(crate) struct TrackedRuntime {
     pub(crate) handle: Handle,
+    pub(crate) plane: Plane,
     pub(crate) tracker: TaskTracker,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) busiest: BusiestTask,
+    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cancel: CancellationToken,
 }
 
@@ -33,15 +37,18 @@ impl Runtime for TrackedRuntime {
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let _runtime = self.handle.enter();
+        let clock = Arc::clone(&self.clock);
+        let future = self.busiest.clone().time(move || clock.monotonic(), future);
+
         // Each task waits on a token of its own: on a shared one, all connections would contend for
         // its lock.
         let cancel = self.cancel.child_token();
-        let task = cancel.run_until_cancelled_owned(future);
+        let work = cancel.run_until_cancelled_owned(future);
 
         // The end of an endpoint is noticed where its connections are accepted.
-        let _runtime = self.handle.enter();
-        self.metrics
-            .start_task(&self.tracker, Task::transient("QUIC"), task);
+        let task = Task::transient("QUIC").for_client(self.plane == Plane::Client);
+        self.metrics.start_task(&self.tracker, task, work);
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -78,6 +85,7 @@ impl TimeSource for WallTime {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::SystemClock;
 
     #[tokio::test]
     async fn cancelled_task_ends_and_drops_its_socket() {
@@ -85,8 +93,11 @@ mod tests {
         let cancel = CancellationToken::new();
         let runtime = TrackedRuntime {
             handle: Handle::current(),
+            plane: Plane::Client,
             tracker: tracker.clone(),
             metrics: Arc::default(),
+            busiest: BusiestTask::default(),
+            clock: Arc::new(SystemClock::new()),
             cancel: cancel.clone(),
         };
         let socket = Arc::new(());

@@ -20,7 +20,7 @@ pub(crate) const CLOCK_SKEW_US_MAX: u64 = 500_000;
 const ROUND_TRIP_KNOWN_AFTER: Duration = Duration::from_secs(2);
 /// Topics that get an alarm of their own, of each kind.
 const TOPIC_ALARMS_MAX: usize = 16;
-const THREAD_BUSY_TEXT: &str = "its main thread uses a whole core: set node.threads = \"auto\", or spread the partitions over more brokers";
+const THREAD_BUSY_TEXT: &str = "a thread or a connection uses a whole core: spread the partitions and clients over more brokers";
 
 /// The alarms that only this broker can raise. It reports them to the others.
 pub(crate) fn own_alarms(

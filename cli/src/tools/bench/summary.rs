@@ -339,6 +339,10 @@ fn print_costs(costs: &Costs, output: &Output) -> Result<(), Failure> {
             "CPU per message, busiest thread, µs",
             costs.busiest_thread_us_per_message,
         ),
+        (
+            "time per message, busiest task of a pool, µs",
+            costs.busiest_task_us_per_message,
+        ),
     ];
     let row = |(name, value): (&str, Option<f64>)| {
         vec![
