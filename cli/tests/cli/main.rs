@@ -58,6 +58,7 @@ mod spool;
 mod start_checks;
 mod stolen_ca;
 mod streams;
+mod threads;
 mod topics;
 #[cfg(feature = "tools")]
 mod torture;

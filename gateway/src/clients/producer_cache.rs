@@ -181,14 +181,7 @@ impl ProducerCache {
     }
 
     fn find(&self, key: &ProducerKey, ack: Option<AckLevel>) -> Option<Producer> {
-        let open = &mut *self.open.lock();
-        let known = open.topics.get_mut(key)?;
-        open.uses += 1;
-        known.used = open.uses;
-        let found = known.producers.iter().find(|(level, _)| *level == ack);
-        found
-            .map(|(_, producer)| producer.clone())
-            .filter(|producer| !producer.is_closed())
+        self.open.lock().find(key, ack)
     }
 
     async fn open(&self, key: &ProducerKey, ack: Option<AckLevel>) -> Result<Producer, Error> {
@@ -207,16 +200,28 @@ impl ProducerCache {
             builder = builder.ack(level);
         }
         let producer = builder.await?;
+
         // If two requests opened a producer at the same time, both use the one that was stored
         // first.
-        Ok(self.find(key, ack).unwrap_or_else(|| {
-            self.open.lock().keep(key, ack, &producer);
+        let mut open = self.open.lock();
+        Ok(open.find(key, ack).unwrap_or_else(|| {
+            open.keep(key, ack, &producer);
             producer
         }))
     }
 }
 
 impl OpenProducers {
+    fn find(&mut self, key: &ProducerKey, ack: Option<AckLevel>) -> Option<Producer> {
+        let known = self.topics.get_mut(key)?;
+        self.uses += 1;
+        known.used = self.uses;
+        let found = known.producers.iter().find(|(level, _)| *level == ack);
+        found
+            .map(|(_, producer)| producer.clone())
+            .filter(|producer| !producer.is_closed())
+    }
+
     fn keep(&mut self, key: &ProducerKey, ack: Option<AckLevel>, producer: &Producer) {
         if !self.topics.contains_key(key) && self.topics.len() >= TOPICS_MAX {
             let oldest = self.topics.iter().min_by_key(|(_, known)| known.used);

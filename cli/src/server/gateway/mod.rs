@@ -1,4 +1,4 @@
-//! Runs the HTTP gateway in the broker process, on its own thread, so that HTTP requests do not
+//! Runs the HTTP gateway in the broker process, on its own threads, so that HTTP requests do not
 //! delay the broker's heartbeats.
 
 mod broker_host;
@@ -6,23 +6,22 @@ mod certificate_files;
 mod checks;
 mod reach;
 mod settings;
+mod threads;
 mod tunnels;
 
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, thread};
 
 use quorate::{Client, ClientBuilder};
+use quorate_broker::Broker;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
-use quorate_broker::{Broker, Monitor};
 use quorate_gateway::{Gateway, JwtSettings};
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, oneshot};
 
 use crate::failure::Failure;
+use crate::process::cores;
 use crate::server::config::local_addresses;
 use crate::server::gateway::broker_host::BrokerHost;
 use crate::server::gateway::certificate_files::GatewayFiles;
@@ -61,6 +60,7 @@ impl BrokerGateway {
             reload: Arc::clone(&reload),
             trust: broker.monitor().trust().clone(),
         };
+
         let cluster = TrustDomain::parse(&config.node.cluster)
             .map_err(|error| Failure::usage(error.to_string()))?;
         let jwt = config.gateway_jwt();
@@ -73,16 +73,21 @@ impl BrokerGateway {
             broker.revocation_lists(),
             broker.memory(),
         );
+
         let client = client(config, broker.client_address(), process.clone());
         // Every feed and group member of the gateway keeps its prefetch in this process.
         let prefetch = (broker.memory().total() / 512).clamp(256 << 10, 4 << 20);
         let client = client.set("subscribe.prefetch_bytes", &prefetch.to_string());
+
         let host = process.with_tunnels(BrokerTunnels::open(config, broker));
         let certificate_alarms = broker.gateway_certificate_alarms();
         let token_file_alarm = broker.token_file_alarm();
         let jwt_keys_alarm = broker.jwt_keys_alarm();
-        let (own, topology) = (config.node.id, broker.watch_topology());
+        let own = config.node.id;
+        let topology = broker.watch_topology();
         let reach_alarm = broker.gateway_reach_alarm();
+        let monitor = broker.monitor();
+
         let (stop, stopped) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
         let (started, starting) = oneshot::channel();
@@ -96,6 +101,7 @@ impl BrokerGateway {
                 }
             };
             let _ = started.send(Ok(gateway.0.address()));
+
             let (gateway, client) = gateway;
             let within = tokio::select! {
                 // The sender is dropped without sending a timeout if the broker has failed.
@@ -103,14 +109,18 @@ impl BrokerGateway {
                 never = files.watch(&gateway, certificate_alarms) => match never {},
                 never = gateway.report_token_file(token_file_alarm) => match never {},
                 never = gateway.follow_jwt_keys(jwt_keys_alarm) => match never {},
+                never = threads::report_load(&monitor) => match never {},
                 never = reach::watch(&client, own, topology, reach_alarm) => match never {},
             };
+
             gateway.close(within).await;
             if let Err(error) = client.close(within).await {
                 tracing::warn!(%error, "cannot close the gateway's client in time");
             }
         };
-        spawn(work, ends, broker.monitor())
+
+        let count = cores::gateway_threads(config.node.threads);
+        threads::spawn(count, work, ends, broker.monitor())
             .map_err(|error| Failure::system("cannot start the gateway", &error))?;
         let unexplained = |_| Failure::local("the gateway stopped during its start");
         let address = starting.await.map_err(unexplained)??;
@@ -141,31 +151,6 @@ impl BrokerGateway {
         let _ = self.stop.send(within);
         let _ = self.ended.await;
     }
-}
-
-/// Runs `work` on a new thread with its own runtime.
-fn spawn(
-    work: impl Future<Output = ()> + Send + 'static,
-    ends: oneshot::Sender<()>,
-    monitor: Monitor,
-) -> io::Result<()> {
-    // The runtime is built once its thread exists, because dropping it here would panic.
-    let (sender, built) = oneshot::channel::<Runtime>();
-    let thread = thread::Builder::new().name("gateway".to_owned());
-    thread.spawn(move || {
-        if let Ok(runtime) = built.blocking_recv() {
-            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(work))).is_err() {
-                monitor.catalogue().note_gateway_panic("gateway", true);
-            }
-            runtime.shutdown_background();
-        }
-        drop(ends);
-    })?;
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    sender.send(runtime).map_err(|runtime| {
-        runtime.shutdown_background();
-        io::Error::other("its thread has ended")
-    })
 }
 
 /// The gateway's client, which uses the certificate of the broker.
