@@ -159,7 +159,7 @@ async fn ask_broker(
         core.request(link, rpc::ANSWER_LEASES, &older, limit)
             .await?
     } else {
-        // A broker without `ANSWER_LEASES` has no leases, and leaves dead letters to the next member.
+        // This broker predates leases, and leaves dead letters to the next member.
         LeasesAnswered {
             settled: core
                 .request(link, rpc::SETTLE_LOANS, &older.answers, limit)
