@@ -12,11 +12,12 @@ const TESTS: &str = "docs/internals/tests-of-guarantees.md";
 const UNTESTED: [&str; 2] = ["O11", "O9"];
 
 /// Where the named tests are.
-const TESTED: [&str; 9] = [
+const TESTED: [&str; 10] = [
     "broker/src",
     "broker/tests",
     "cli/tests",
     "copy/tests",
+    "gateway/src",
     "gateway/tests",
     "protocol/src",
     "sdk",
