@@ -69,14 +69,19 @@ async fn event_of_a_topic_that_joins_afterwards_is_late() {
     socket.subscribe("p.*", "all", options).await;
     // While too many partitions match, no topic joins.
     let crowd = r#"{"partitions":1024,"storage":"memory","retention_bytes":1024}"#;
-    create(&mut admin, "p.crowd", crowd).await;
+    socket
+        .keep_alive_during(create(&mut admin, "p.crowd", crowd))
+        .await;
     let error = socket.next().await.to_string();
     assert!(error.contains("at most 1024"), "{error}");
-    create(&mut admin, "p.second", "{}").await;
+    socket
+        .keep_alive_during(create(&mut admin, "p.second", "{}"))
+        .await;
     publish(&mut admin, "p.second", 0, 1).await;
     publish(&mut admin, "p.first", 0, 2).await;
     assert_eq!(socket.next().await["message"]["payload"], 2);
-    assert_eq!(admin.delete("/v1/topics/p.crowd").await.status, 200);
+    let deletion = admin.delete("/v1/topics/p.crowd");
+    assert_eq!(socket.keep_alive_during(deletion).await.status, 200);
     let event = socket.next().await;
     assert_eq!(event["message"]["payload"], 1, "{event}");
     assert_eq!(event["late"], true, "{event}");

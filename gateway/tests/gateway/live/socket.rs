@@ -2,6 +2,7 @@
 //! mistake.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use quorate_certs::Issued;
@@ -90,6 +91,20 @@ impl Socket {
             match self.stream.next().await.unwrap().unwrap() {
                 Message::Ping(_) | Message::Pong(_) => {}
                 message => return message,
+            }
+        }
+    }
+
+    /// Awaits `work` without reading. The gateway would close a socket that is silent for a minute.
+    pub(crate) async fn keep_alive_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = Box::pin(work);
+        loop {
+            self.stream
+                .send(Message::Pong(Vec::new().into()))
+                .await
+                .unwrap();
+            if let Ok(result) = tokio::time::timeout(Duration::from_secs(5), &mut work).await {
+                return result;
             }
         }
     }
