@@ -95,6 +95,8 @@ const HOMES: [(&[&str], &[&str]); 21] = [
         &["Instant::now", "SystemTime::now"],
         &[
             "broker/src/clock/",
+            // A slice belongs to a thread, not to a broker, and reads the clock of its runtime.
+            "broker/src/metrics/time_slice.rs",
             "sdk/src/runtime/clock.rs",
             "ffi/src/log_limit.rs",
             "gateway/src/clock.rs",

@@ -3,6 +3,7 @@
 //! Counting is one atomic addition, without lock, look-up or allocation. Hot paths must keep the
 //! handle of a metric, and count once per batch or page, never per record.
 
+pub(crate) mod busiest_task;
 mod catalogue;
 mod groups;
 mod histogram;
@@ -11,9 +12,12 @@ mod number;
 mod principals;
 mod storage;
 mod tasks;
+mod time_slice;
 mod topics;
 mod trace;
 
+#[doc(hidden)]
+pub use crate::metrics::busiest_task::BusiestTask;
 pub use crate::metrics::catalogue::{MetricDescription, Metrics};
 pub(crate) use crate::metrics::groups::GroupCondition;
 pub use crate::metrics::groups::{GroupFigures, GroupMeter};

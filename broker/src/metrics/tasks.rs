@@ -8,6 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::metrics::catalogue::Metrics;
 use crate::metrics::histogram::float;
+use crate::metrics::time_slice::Sliced;
 
 /// What follows a panic, which is always counted and logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +23,7 @@ enum AfterPanic {
 pub(crate) struct Task {
     pub(crate) name: &'static str,
     after_panic: AfterPanic,
+    is_for_client: bool,
 }
 
 impl Task {
@@ -30,6 +32,7 @@ impl Task {
         Self {
             name,
             after_panic: AfterPanic::Exit,
+            is_for_client: false,
         }
     }
 
@@ -39,6 +42,7 @@ impl Task {
         Self {
             name,
             after_panic: AfterPanic::Alarm,
+            is_for_client: false,
         }
     }
 
@@ -47,6 +51,15 @@ impl Task {
         Self {
             name,
             after_panic: AfterPanic::Nothing,
+            is_for_client: false,
+        }
+    }
+
+    /// The tasks of clients share a time slice, because there may be any number of them.
+    pub(crate) const fn for_client(self, is_for_client: bool) -> Self {
+        Self {
+            is_for_client,
+            ..self
         }
     }
 }
@@ -60,6 +73,8 @@ impl Metrics {
         work: impl Future + Send + 'static,
     ) {
         let metrics = Arc::clone(self);
+        let work = Sliced::new(work, task.is_for_client);
+
         // An `async` block would have room for `work` twice.
         tracker.spawn(AssertUnwindSafe(work).catch_unwind().map(move |ended| {
             if ended.is_err() {

@@ -59,7 +59,7 @@ impl FailureWatch {
         while let Some(connection) = listener.accept().await {
             metrics.start_task(
                 &sessions,
-                Task::transient("session"),
+                Task::transient("session").for_client(true),
                 Arc::clone(&service).serve(connection),
             );
         }

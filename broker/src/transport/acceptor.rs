@@ -6,11 +6,13 @@ use futures_util::FutureExt;
 use quinn::{Endpoint, Incoming};
 use quorate_net::connecting::backs_off;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::Task;
+use crate::transport::Plane;
 use crate::transport::admission::{
-    Admission, HandshakeGuard, HandshakeLimiter, ShedReason, WaitingAttempts,
+    Admission, HandshakeGuard, HandshakeLimiter, RefusedAttempts, ShedReason, WaitingAttempts,
 };
 use crate::transport::endpoint::AcceptConfigs;
 use crate::transport::handshake::Handshaker;
@@ -28,9 +30,12 @@ pub(crate) struct Acceptor {
     pub(crate) endpoint: Endpoint,
     pub(crate) configs: AcceptConfigs,
     pub(crate) limiter: HandshakeLimiter,
+    pub(crate) refused: RefusedAttempts,
     pub(crate) handshaker: Arc<Handshaker>,
     pub(crate) sender: mpsc::Sender<AuthenticatedConnection>,
     pub(crate) tracker: TaskTracker,
+    /// Cancelled when the broker begins to refuse new sessions.
+    pub(crate) draining: CancellationToken,
 }
 
 impl Acceptor {
@@ -38,28 +43,43 @@ impl Acceptor {
     pub(crate) fn start(self) {
         let metrics = Arc::clone(&self.handshaker.metrics.metrics);
         let tracker = self.tracker.clone();
-        metrics.start_task(&tracker, Task::essential("acceptor"), self.run());
+        let task = Task::essential("acceptor").for_client(self.handshaker.plane == Plane::Client);
+        metrics.start_task(&tracker, task, self.run());
     }
 
     async fn run(mut self) {
         let mut waiting = WaitingAttempts::new();
         while let Some(first) = self.endpoint.accept().await {
-            self.handle(first).await;
+            self.enqueue(first, &mut waiting);
             while let Some(next) = self.next_attempt(&mut waiting) {
                 self.handle(next).await;
             }
         }
     }
 
-    fn next_attempt(&self, waiting: &mut WaitingAttempts<Incoming>) -> Option<Incoming> {
-        let now = self.handshaker.clock.monotonic();
+    fn next_attempt(&mut self, waiting: &mut WaitingAttempts<Incoming>) -> Option<Incoming> {
         while let Some(arrived) = self.endpoint.accept().now_or_never() {
-            waiting.push(now, arrived?);
+            self.enqueue(arrived?, waiting);
         }
+
+        let now = self.handshaker.clock.monotonic();
         while let Some(surplus) = waiting.pop_surplus(now) {
             self.shed(surplus, ShedReason::Busy);
         }
         waiting.pop_newest()
+    }
+
+    fn enqueue(&self, incoming: Incoming, waiting: &mut WaitingAttempts<Incoming>) {
+        let id = incoming.orig_dst_cid();
+        // The clients that are asked to leave try to return at once. Their handshakes would be
+        // wasted, and would prolong the shutdown. Earlier versions are told after the handshake.
+        let is_unwanted = self.draining.is_cancelled() && backs_off(&id);
+
+        if is_unwanted || self.refused.contains(id) {
+            incoming.refuse();
+        } else {
+            waiting.push(self.handshaker.clock.monotonic(), incoming);
+        }
     }
 
     async fn handle(&mut self, incoming: Incoming) {
@@ -92,9 +112,12 @@ impl Acceptor {
         }
     }
 
-    fn shed(&self, incoming: Incoming, reason: ShedReason) {
+    fn shed(&mut self, incoming: Incoming, reason: ShedReason) {
         self.handshaker.metrics.handle_shed(reason);
-        if backs_off(&incoming.orig_dst_cid()) {
+
+        let id = incoming.orig_dst_cid();
+        if backs_off(&id) {
+            self.refused.insert(id);
             incoming.refuse();
         } else {
             incoming.ignore();
@@ -108,7 +131,8 @@ impl Acceptor {
         let sender = self.sender.clone();
         let counted = handshaker.metrics.handshake_begins();
         let metrics = &self.handshaker.metrics.metrics;
-        metrics.start_task(&self.tracker, Task::transient("handshake"), async move {
+        let task = Task::transient("handshake").for_client(handshaker.plane == Plane::Client);
+        metrics.start_task(&self.tracker, task, async move {
             match handshaker.complete(incoming, config).await {
                 // Fails only after the listener was dropped.
                 Ok(connection) => drop(sender.send(connection).await),

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use quinn::Endpoint;
 use quorate_protocol::ErrorCode;
 use tokio::sync::{Mutex, mpsc};
+use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::config::{Config, LimitsConfig};
 use crate::transport::acceptor::{ACCEPTED_MAX, Acceptor};
-use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter};
+use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter, RefusedAttempts};
 use crate::transport::broker_tls::BrokerTls;
 use crate::transport::congestion::EndpointClosing;
 use crate::transport::connection::Connection;
@@ -49,6 +50,7 @@ pub struct Listener {
     timings: Timings,
     batch_bytes_max: u32,
     connections: ConnectionLimiter,
+    draining: CancellationToken,
 }
 
 impl Listener {
@@ -79,10 +81,12 @@ impl Listener {
         let bound = bind(&spec, parts)?;
         let (sender, accepted) = mpsc::channel(ACCEPTED_MAX);
         let connections = ConnectionLimiter::new(config.limits.clone());
+        let draining = CancellationToken::new();
         let acceptor = Acceptor {
             endpoint: bound.endpoint.clone(),
             configs: bound.configs,
             limiter: HandshakeLimiter::new(config.limits.clone()),
+            refused: RefusedAttempts::default(),
             handshaker: Arc::new(Handshaker {
                 plane: Plane::Client,
                 tls: config.tls,
@@ -94,6 +98,7 @@ impl Listener {
             }),
             sender,
             tracker,
+            draining: draining.clone(),
         };
         acceptor.start();
         Ok(Self {
@@ -105,6 +110,7 @@ impl Listener {
             timings: config.timings,
             batch_bytes_max: config.limits.batch_bytes_max,
             connections,
+            draining,
         })
     }
 
@@ -132,6 +138,12 @@ impl Listener {
     /// Like [`Self::set_limits`], with the limit for one address too.
     pub(crate) fn reload_limits(&self, config: &Config) {
         self.connections.set_limits(Limits::of_clients(config));
+    }
+
+    /// Refuses new clients before their handshake, if they back off. Open connections stay.
+    #[doc(hidden)]
+    pub fn drain(&self) {
+        self.draining.cancel();
     }
 
     /// Closes the listener and every connection, with a code and a text.

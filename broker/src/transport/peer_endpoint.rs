@@ -16,11 +16,12 @@ use quorate_protocol::ErrorCode;
 use rustls::AlertDescription;
 use thiserror::Error;
 use tokio::sync::{Mutex, mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::transport::acceptor::{ACCEPTED_MAX, Acceptor};
-use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter};
+use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter, RefusedAttempts};
 use crate::transport::broker_tls::{BrokerTls, TlsSet};
 use crate::transport::congestion::EndpointClosing;
 use crate::transport::connection_lost::{ConnectionLost, close_reason, to_varint};
@@ -183,6 +184,7 @@ impl PeerEndpoint {
             endpoint: bound.endpoint.clone(),
             configs: bound.configs,
             limiter: HandshakeLimiter::new(config.limits.clone()),
+            refused: RefusedAttempts::default(),
             handshaker: Arc::new(Handshaker {
                 plane: Plane::Peer,
                 tls: Arc::clone(&config.tls),
@@ -194,6 +196,7 @@ impl PeerEndpoint {
             }),
             sender,
             tracker,
+            draining: CancellationToken::new(),
         };
         acceptor.start();
         Ok(Self {

@@ -90,6 +90,26 @@ async fn flood_of_initials_gets_retries_and_clients_still_connect() {
     assert_eq!(server.principal().name(), "alice");
 }
 
+/// Dials as a client that says that it backs off.
+async fn assert_refused_at_once(world: &World, endpoint: &quinn::Endpoint) {
+    let crypto = QuicClientConfig::try_from(world.tls(Some(&world.alice()))).unwrap();
+    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(7)));
+
+    let dialling = endpoint.connect_with(config, world.address(), "localhost");
+    let error = dialling.unwrap().await.unwrap_err();
+    assert!(error.to_string().contains("refused to accept"), "{error}");
+}
+
+#[quorate_tests::test]
+async fn draining_broker_spends_handshakes_only_on_old_clients() {
+    let world = World::with(Setup::default());
+    world.listener.drain();
+
+    let (old_client, _server) = world.connect().await;
+    assert_refused_at_once(&world, &old_client.endpoint).await;
+}
+
 #[quorate_tests::test]
 async fn only_the_source_above_its_rate_is_shed() {
     let world = World::with(Setup {
@@ -111,18 +131,13 @@ async fn only_the_source_above_its_rate_is_shed() {
     assert!(silent.is_err(), "the fourth was answered");
 
     // A client that says that it backs off is told.
-    let crypto = QuicClientConfig::try_from(world.tls(Some(&alice))).unwrap();
-    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(7)));
-    let dialling = open[0]
-        .0
-        .endpoint
-        .connect_with(config, world.address(), "localhost");
-    let error = dialling.unwrap().await.unwrap_err();
-    assert!(error.to_string().contains("refused to accept"), "{error}");
+    assert_refused_at_once(&world, &open[0].0.endpoint).await;
 
     let other = dial_from("127.0.0.2:0", world.address(), world.tls(Some(&alice)));
-    assert!(other.await.is_ok());
+    let other = other.await.unwrap();
+
+    // A copy of the refused attempt gets no handshake, although this source may begin one.
+    assert_refused_at_once(&world, &other.endpoint).await;
 }
 
 #[quorate_tests::test]

@@ -218,7 +218,10 @@ impl ConsumerGroups {
         let (inputs, received) = mpsc::channel(INPUTS_MAX);
         dispatchers.insert(group.id, inputs.clone());
         let dispatcher = Dispatcher::new(self.clone(), Arc::clone(group), received);
-        self.start_task(Task::transient("consumer group"), dispatcher.run());
+        self.start_task(
+            Task::transient("consumer group").for_client(true),
+            dispatcher.run(),
+        );
         inputs
     }
 

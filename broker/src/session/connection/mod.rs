@@ -216,7 +216,7 @@ impl Session {
         let metrics = self.service.metrics().catalogue();
         metrics.start_task(
             &self.streams,
-            Task::transient("stream or request"),
+            Task::transient("stream or request").for_client(true),
             async move {
                 let _guard = PanicGuard(&session);
                 work.await;

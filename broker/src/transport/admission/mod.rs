@@ -3,6 +3,7 @@
 mod attempts;
 mod connections;
 mod handshakes;
+mod refused;
 mod stream_rate;
 
 pub(crate) use crate::transport::admission::attempts::WaitingAttempts;
@@ -12,6 +13,7 @@ pub(crate) use crate::transport::admission::connections::{
 pub(crate) use crate::transport::admission::handshakes::{
     Admission, HandshakeGuard, HandshakeLimiter, ShedReason,
 };
+pub(crate) use crate::transport::admission::refused::RefusedAttempts;
 pub(crate) use crate::transport::admission::stream_rate::{
     STREAMS_PER_SECOND, StreamAdmission, StreamRate,
 };
