@@ -40,7 +40,7 @@ impl DialAttempt {
         self.answered.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn note_shed(&self) {
+    pub(crate) fn note_shed(&self) {
         self.shed.store(true, Ordering::Relaxed);
     }
 

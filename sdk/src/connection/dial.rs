@@ -28,7 +28,7 @@ use crate::connection::failure::{
     wrong_broker,
 };
 use crate::connection::frames::{FrameReceiver, FrameSender};
-use crate::connection::identity::Identity;
+use crate::connection::identity::{Identity, IdentityLoader};
 use crate::connection::inherited_tunnel::InheritedTunnel;
 use crate::connection::link::{BATCH_BYTES_MAX, Link, RECEIVED, REQUESTS_MAX};
 use crate::connection::renewal::CertificateFile;
@@ -79,6 +79,7 @@ const KINDS: &[Kind] = &[
 pub(crate) struct Dialer {
     options: ClientOptions,
     crypto: Arc<CryptoProvider>,
+    identity: IdentityLoader,
     clock: Clock,
     endpoints: Endpoints,
     routes: NameDialer,
@@ -125,6 +126,7 @@ impl Dialer {
             tunnels: Tunnels::new(&options, &environment, &executor),
             options,
             crypto: Arc::clone(&environment.crypto),
+            identity: IdentityLoader::default(),
             clock: executor.start_clock(environment.wall),
             routes,
             endpoints: Endpoints::new(environment),
@@ -141,8 +143,11 @@ impl Dialer {
     }
 
     /// Reads the identity files.
-    pub(crate) async fn identity(&self) -> Result<Identity> {
-        let identity = Identity::load(&self.options, &self.crypto, &self.executor).await;
+    pub(crate) async fn identity(&self) -> Result<Arc<Identity>> {
+        let identity = self
+            .identity
+            .load(&self.options, &self.crypto, &self.executor)
+            .await;
         identity.map_err(|error| self.with_origin(error))
     }
 

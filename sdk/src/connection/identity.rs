@@ -6,16 +6,18 @@
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read as _;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use quorate_net::{WRONG_ORDER, has_wrong_order};
 use quorate_pem::PemError;
 use quorate_protocol::ErrorCode;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 use rustls::{InconsistentKeys, RootCertStore};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
 use crate::config::{BrokerCheck, ClientOptions, PemSource};
@@ -57,23 +59,32 @@ impl fmt::Debug for Identity {
     }
 }
 
-impl Identity {
+/// Reads the identity files for each attempt, and parses them only if they have changed. Parsing
+/// costs more than an attempt that a busy broker refuses.
+#[derive(Debug, Default)]
+pub(super) struct IdentityLoader {
+    /// The last identity, with a hash of its texts.
+    last: Mutex<Option<(u64, Arc<Identity>)>>,
+}
+
+impl IdentityLoader {
     /// Reads the files. When an identity is renewed, its certificate and its private key are
     /// replaced one after the other: if they do not belong together, they are read again for a
     /// second.
     pub(super) async fn load(
+        &self,
         options: &ClientOptions,
         crypto: &CryptoProvider,
         executor: &ClientRuntime,
-    ) -> Result<Self> {
+    ) -> Result<Arc<Identity>> {
         for _ in 1..READS_MAX {
-            if let Some(identity) = Self::read(options, crypto)? {
+            if let Some(identity) = self.read(options, crypto)? {
                 return Ok(identity);
             }
             executor.sleep(READ_AGAIN_AFTER).await;
         }
         let [_, cert, key] = IdentityFile::all(options)?.map(IdentityFile::option);
-        Self::read(options, crypto)?.ok_or_else(|| {
+        self.read(options, crypto)?.ok_or_else(|| {
             let message = format!("the private key in {key} does not belong to {cert}");
             Error::new(ErrorCode::IDENTITY_FILES, message)
                 .with_help("use the cert.pem and key.pem that were issued together: quorate doctor")
@@ -81,18 +92,45 @@ impl Identity {
     }
 
     /// Reads the files once. None if the private key does not belong to the certificate.
-    fn read(options: &ClientOptions, crypto: &CryptoProvider) -> Result<Option<Self>> {
+    fn read(
+        &self,
+        options: &ClientOptions,
+        crypto: &CryptoProvider,
+    ) -> Result<Option<Arc<Identity>>> {
+        let [ca, cert, key] = IdentityFile::all(options)?;
+        let texts = [ca.text()?, cert.text()?, key.secret_text()?];
+        let mut hasher = DefaultHasher::new();
+        texts.hash(&mut hasher);
+        let hash = hasher.finish();
+
+        let mut last = self.last.lock();
+        if last.as_ref().is_none_or(|(known, _)| *known != hash) {
+            let parsed = Identity::parse(&texts, options, crypto)?;
+            *last = parsed.map(|identity| (hash, Arc::new(identity)));
+        }
+        Ok(last.as_ref().map(|(_, identity)| Arc::clone(identity)))
+    }
+}
+
+impl Identity {
+    /// None if the private key does not belong to the certificate.
+    fn parse(
+        [ca, cert, key]: &[Vec<u8>; 3],
+        options: &ClientOptions,
+        crypto: &CryptoProvider,
+    ) -> Result<Option<Self>> {
         let [ca_file, cert_file, key_file] = IdentityFile::all(options)?;
         let mut hasher = DefaultHasher::new();
 
         let mut roots = RootCertStore::empty();
-        for root in ca_file.certificates()? {
+        for root in ca_file.certificates(ca)? {
             root.as_ref().hash(&mut hasher);
             roots
                 .add(root)
                 .map_err(|error| ca_file.unusable(&error.to_string()))?;
         }
-        let chain = cert_file.certificates()?;
+
+        let chain = cert_file.certificates(cert)?;
         chain.iter().for_each(|der| der.as_ref().hash(&mut hasher));
         if has_wrong_order(&chain) {
             let (cause, help) = WRONG_ORDER;
@@ -106,7 +144,8 @@ impl Identity {
         let name = name.filter(|name| ROLES.contains(&name.role.as_str()));
         let (cluster, role) = name.map(|name| (name.trust_domain, name.role)).unzip();
         let validity = Validity::of(leaf).map_err(|why| cert_file.unusable(&why))?;
-        let key = key_file.private_key()?;
+
+        let key = quorate_pem::private_key(key).map_err(|error| key_file.unreadable(error))?;
         key.secret_der().hash(&mut hasher);
         let certified_key = match CertifiedKey::from_der(chain, key, crypto) {
             Ok(certified_key) => certified_key,
@@ -163,30 +202,29 @@ impl<'a> IdentityFile<'a> {
         }
     }
 
-    fn certificates(self) -> Result<Vec<CertificateDer<'static>>> {
+    fn text(self) -> Result<Vec<u8>> {
         let text = match self.source {
             PemSource::File(path) => File::open(path).and_then(read),
             PemSource::Text(text) => Ok(text.get()),
         };
-        let text = text.map_err(|error| self.unusable(&error.to_string()))?;
-        quorate_pem::certificates(&text).map_err(|error| self.unreadable(error))
+        text.map_err(|error| self.unusable(&error.to_string()))
     }
 
-    fn private_key(self) -> Result<PrivateKeyDer<'static>> {
-        let path = match self.source {
-            PemSource::File(path) => path,
-            PemSource::Text(text) => {
-                let key = quorate_pem::private_key(&text.get());
-                return key.map_err(|error| self.unreadable(error));
-            }
+    fn certificates(self, text: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+        quorate_pem::certificates(text).map_err(|error| self.unreadable(error))
+    }
+
+    fn secret_text(self) -> Result<Vec<u8>> {
+        let PemSource::File(path) = self.source else {
+            return self.text();
         };
+
         let failed = |error: io::Error| self.unusable(&error.to_string());
         let file = File::open(path).map_err(failed)?;
         // The permissions of the open file, because the path may name another file by now.
         let allowed = crate::runtime::platform::check_permissions(&file).map_err(failed)?;
         allowed.map_err(|error| self.unreadable(error))?;
-        let text = read(file).map_err(failed)?;
-        quorate_pem::private_key(&text).map_err(|error| self.unreadable(error))
+        read(file).map_err(failed)
     }
 
     /// The error for a private key that is valid and cannot be used in TLS.
@@ -295,8 +333,8 @@ mod tests {
         }
     }
 
-    fn read(options: &ClientOptions) -> Result<Option<Identity>> {
-        Identity::read(options, &crate::connection::Environment::default().crypto)
+    fn read(options: &ClientOptions) -> Result<Option<Arc<Identity>>> {
+        IdentityLoader::default().read(options, &crate::connection::Environment::default().crypto)
     }
 
     #[test]

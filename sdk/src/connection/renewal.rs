@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 /// The certificate file, ready to be replaced.
 #[derive(Debug)]
 pub(crate) struct CertificateFile {
-    identity: Identity,
+    identity: Arc<Identity>,
     place: Place,
     ca: PemSource,
 }
@@ -36,7 +36,7 @@ enum Place {
 impl CertificateFile {
     /// Checks that this process may replace the file, before a broker is asked for a new
     /// certificate.
-    pub(super) fn open(identity: Identity, cert: PemSource, ca: PemSource) -> Result<Self> {
+    pub(super) fn open(identity: Arc<Identity>, cert: PemSource, ca: PemSource) -> Result<Self> {
         let place = match cert {
             PemSource::File(cert_file) => Place::Disk {
                 replacement: Replacement::begin(&cert_file)

@@ -264,7 +264,7 @@ impl Pool {
     /// changed. Until then, a new connection would end at the same time.
     async fn drain_at_new_identity(&self, link: &Link) {
         link.expiring.cancelled().await;
-        let is_new = |identity: Identity| identity.fingerprint != link.identity;
+        let is_new = |identity: Arc<Identity>| identity.fingerprint != link.identity;
         while !Box::pin(self.dialer.identity()).await.is_ok_and(is_new) {
             self.executor.sleep(IDENTITY_CHECK).await;
         }

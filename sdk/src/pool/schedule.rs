@@ -4,6 +4,7 @@
 //! * An address that has not failed is tried at once.
 //! * After a failure, the pause between two attempts is a third of the time for which they have
 //!   failed. An attempt repeats its first packets after the same pause.
+//! * A client that has another broker waits about a second after an attempt was shed.
 //! * A client without any connection has one such pause for all addresses together.
 //!
 //! No I/O: the time and the jitter are arguments.
@@ -20,6 +21,10 @@ use crate::error::{Error, Result};
 
 /// A pause is this part of the time for which attempts have failed.
 const OUTAGE_PARTS: u32 = 3;
+/// A broker sheds an attempt at once, so a fleet would repeat its attempts faster than in an
+/// outage. The pause after that answer is at least that of an outage of this length.
+const SHED_OUTAGE: Duration = Duration::from_secs(3);
+
 /// A failure says nothing about an address that no call has wanted for this long.
 const FAILURE_KEPT: Duration = Duration::from_secs(60);
 
@@ -72,6 +77,7 @@ pub(super) struct RunningDial {
     target: DialTarget,
     attempt: Arc<DialAttempt>,
     series: DialSeries,
+    rule: PauseRule,
     pub(super) began: Duration,
     pub(super) result: watch::Sender<Option<Result<Arc<Link>>>>,
 }
@@ -169,6 +175,7 @@ impl DialSchedule {
             target: target.clone(),
             attempt: Arc::clone(&attempt),
             series,
+            rule,
             began: now,
             result,
         });
@@ -198,10 +205,15 @@ impl DialSchedule {
                 due: dial.series.due.min(now),
             });
         }
+
+        let mut series = dial.series;
+        if dial.attempt.is_shed() {
+            series.due = series.due.max(now + dial.rule.after(SHED_OUTAGE));
+        }
         self.failed.push(FailedDial {
             target: dial.target.clone(),
             attempt: Arc::clone(&dial.attempt),
-            series: dial.series,
+            series,
             took: now.saturating_sub(dial.began),
             error,
         });
@@ -281,6 +293,20 @@ mod tests {
             assert_eq!(schedule.due(&target(1), !is_connected), due);
             assert_eq!(schedule.due(&target(3), false), s(0));
         }
+    }
+
+    #[test]
+    fn pause_after_a_shed_attempt_begins_with_the_answer() {
+        let mut schedule = DialSchedule::default();
+        let (attempt, _) = schedule.begin(&target(1), s(0), RULE);
+        let answered = s(5);
+
+        attempt.note_shed();
+        let ended = schedule.end(&attempt).unwrap();
+        let error = Error::new(ErrorCode::TOO_MANY_CONNECTIONS, "busy");
+        schedule.note_failure(&ended, error, answered, true);
+
+        assert_eq!(schedule.due(&target(1), false), answered + s(2));
     }
 
     #[test]
