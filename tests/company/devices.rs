@@ -18,6 +18,8 @@ const MEMORY_MIB: u32 = 2048;
 const DEVICES: u32 = 10_000;
 /// Devices that connect at once.
 const CONNECTING_MAX: usize = 100;
+/// The default delivery timeout.
+const WAVE_LIMIT: Duration = Duration::from_secs(30);
 /// A client keeps one socket. These files are for further ones while it connects, and the test.
 const SPARE_FILES: u64 = 1000;
 /// A client reserves 2 MiB for receiving and touches little of it. If the allocator touches all,
@@ -46,11 +48,7 @@ async fn devices_with_one_producer_each_are_served() {
     let mut probes = Probes::start(&site).await;
     let mut devices = Vec::new();
     let connecting = async {
-        // Twice the usual limit, because each device costs up to three handshakes.
-        let all = connect(&site, &program, &mut devices);
-        site.tally
-            .within(size.step_limit() * 2, "connecting", all)
-            .await;
+        connect(&site, &program, &mut devices).await;
         site.tally
             .note(format!("{} devices were started", devices.len()));
     };
@@ -69,7 +67,18 @@ async fn connect(site: &Site, program: &Program, devices: &mut Vec<Worker>) {
     for wave in numbers.chunks(CONNECTING_MAX) {
         let first = devices.len();
         devices.extend(wave.iter().map(|number| program.start(site, *number)));
-        worker::wait_ready(&devices[first..]).await;
+
+        // The time for all devices measures the machine. That of a wave shows a collapse.
+        let ready = worker::wait_ready(&devices[first..]);
+        if site
+            .tally
+            .within(WAVE_LIMIT, "connecting a wave", ready)
+            .await
+            .is_none()
+        {
+            return;
+        }
+
         if load_bytes() > LOAD_BYTES_MAX {
             return site
                 .tally
