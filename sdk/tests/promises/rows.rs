@@ -186,7 +186,16 @@ impl Trial {
     }
 
     async fn expect_acks(&self) -> Checked {
-        match unacknowledged(&self.client, &self.name).await? {
+        // The new topic of another row may have no leader yet. The first complete answer counts.
+        let left = eventually(
+            "a leader for each partition",
+            async || match unacknowledged(&self.client, &self.name).await {
+                Err(error) if error.code() == quorate::ErrorCode::LEADER_UNKNOWN => None,
+                answer => Some(answer),
+            },
+        );
+
+        match left.await? {
             0 => Ok(()),
             left => Err(format!("{left} acknowledgements are not stored").into()),
         }
