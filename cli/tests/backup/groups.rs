@@ -75,14 +75,14 @@ async fn check_results(site: &Site) {
         results.retain(|result| done.contains(result));
         results.sort_unstable();
         assert_eq!(results, done, "{name}");
-        let parked = site
+        let listed = site
             .client
             .admin()
             .list_aside(name, None)
             .await
             .unwrap()
             .records;
-        let places: BTreeSet<_> = parked
+        let places: BTreeSet<_> = listed
             .iter()
             .map(|one| (one.partition.get(), one.offset.get()))
             .collect();
@@ -92,7 +92,7 @@ async fn check_results(site: &Site) {
             "{name}"
         );
         assert!(
-            parked
+            listed
                 .iter()
                 .all(|one| one.reason.as_deref() == Some("a multiple of seven"))
         );
