@@ -43,8 +43,8 @@ impl Acceptor {
     pub(crate) fn start(self) {
         let metrics = Arc::clone(&self.handshaker.metrics.metrics);
         let tracker = self.tracker.clone();
-        let task = Task::essential("acceptor").for_client(self.handshaker.plane == Plane::Client);
-        metrics.start_task(&tracker, task, self.run());
+        // It does not wait behind the tasks of clients, so new ones connect however many those are.
+        metrics.start_task(&tracker, Task::essential("acceptor"), self.run());
     }
 
     async fn run(mut self) {
