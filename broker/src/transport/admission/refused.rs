@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn oldest_refusal_is_forgotten_beyond_the_limit() {
-        let id = |number: usize| ConnectionId::new(&number.to_be_bytes());
+        let id = |number: usize| ConnectionId::new(number.to_string().as_bytes());
         let mut refused = RefusedAttempts::default();
 
         (0..=KEPT_MAX).for_each(|number| refused.insert(id(number)));
