@@ -14,6 +14,8 @@ use crate::site::Site;
 
 /// Parts of the lines in which a command reports trouble.
 const COMPLAINTS: [&str; 3] = ["error[", "warning:", " is missing:"];
+/// `backup restore --as` prints this on any link.
+const RENAME_WARNING: &str = "warning: result ids include the topic's name";
 
 /// Writes the context and the input of a command.
 pub(crate) async fn prepare(site: &Site) {
@@ -107,6 +109,7 @@ async fn call(site: &Site, line: &str) -> CellResult {
     problems.extend(
         log.lines()
             .map(str::trim)
+            .filter(|line| !line.starts_with(RENAME_WARNING))
             .find(is_complaint)
             .map(str::to_owned),
     );
