@@ -95,8 +95,17 @@ impl JoinedGroup {
             (receipt.to_string(), job)
         });
         let records: SentRecords = resumed.collect();
-        let worker = resumes
-            .then(|| ResumingWorker::new(&group, worker, request.max, request.handle_timeout));
+
+        let answers = AnswerSender::new();
+        let worker = resumes.then(|| {
+            ResumingWorker::new(
+                &group,
+                worker,
+                request.max,
+                request.handle_timeout,
+                answers.clone(),
+            )
+        });
         let resuming = worker
             .as_ref()
             .map(|worker| worker.resume(&group, &records));
@@ -111,7 +120,7 @@ impl JoinedGroup {
             delivery: request.delivery,
             bytes: records.len() * RESUMED_BYTES,
             records,
-            answers: AnswerSender::new(),
+            answers,
             permit,
             ended: false,
             is_stopped: false,

@@ -4,7 +4,7 @@
 //!   taken from it. It is told of such a loss.
 //! * In a work queue, a job's lease is stored before the job is sent, and lasts for [`LEASE_TIME`]
 //!   after the connection. The member's session keeps the leases of the jobs that it holds; those
-//!   of the others are renewed here.
+//!   of the others are renewed here, until their answers are stored.
 //! * The member enforces `handle_timeout_ms` for the jobs that it holds, and this file for the
 //!   others.
 
@@ -19,7 +19,7 @@ use quorate_protocol::{GroupOrder, HoldMode, RemoteWorker};
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::clock::GatewayClock;
-use crate::live::sent_record::{SentRecord, SentRecords};
+use crate::live::sent_record::{AnswerSender, SentRecord, SentRecords};
 use crate::live::unsent_jobs::UnsentJobs;
 
 /// The default session timeout of a member that connects to the brokers itself.
@@ -60,6 +60,7 @@ pub(super) struct ResumingWorker {
     pub(super) unsent: UnsentJobs,
     /// The answers since the last check.
     pub(super) answers: usize,
+    sender: AnswerSender,
     prefetch: usize,
     next_check: Pin<Box<Sleep>>,
     /// Starts at the join.
@@ -85,6 +86,7 @@ impl ResumingWorker {
         identity: RemoteWorker,
         slots: usize,
         handle_timeout: Option<Duration>,
+        sender: AnswerSender,
     ) -> Self {
         Self {
             identity,
@@ -92,6 +94,7 @@ impl ResumingWorker {
             lease_time: (group.settings().order != GroupOrder::Partition).then_some(LEASE_TIME),
             unsent: UnsentJobs::default(),
             answers: 0,
+            sender,
             prefetch: 0,
             next_check: Box::pin(sleep(Duration::ZERO)),
             clock: GatewayClock::start(),
@@ -119,6 +122,7 @@ impl ResumingWorker {
         sent.values()
             .filter(|job| !self.is_overdue(job))
             .filter_map(SentRecord::detached_lease)
+            .chain(self.sender.waiting_leases())
             .fold(request, |request, receipt| {
                 request.hold(receipt, RENEWED_TIME)
             })
@@ -182,7 +186,8 @@ impl ResumingWorker {
         let is_idle = sent.is_empty()
             && self.unsent.count().jobs == 0
             && self.prefetch == 0
-            && self.answers == 0;
+            && self.answers == 0
+            && self.sender.is_idle();
         while !is_idle && self.next_check.as_mut().poll(cx).is_ready() {
             self.next_check.set(sleep(CHECK_INTERVAL));
             self.adapt_prefetch(group, sent);
@@ -205,12 +210,12 @@ impl ResumingWorker {
         }
 
         self.failures.retain_mut(|failure| {
-    let polled = failure.as_mut().poll(cx);
-    if let Poll::Ready(Err(error)) = &polled {
-        tracing::debug!(group = group.name(), %error, "could not fail overdue jobs; their leases will expire");
-    }
-    polled.is_pending()
-});
+            let polled = failure.as_mut().poll(cx);
+            if let Poll::Ready(Err(error)) = &polled {
+                tracing::debug!(group = group.name(), %error, "could not fail overdue jobs; their leases will expire");
+            }
+            polled.is_pending()
+        });
 
         // The worker may have answered meanwhile.
         lost.retain(|receipt| {

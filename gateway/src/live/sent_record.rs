@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{ErrorCode, Group, GroupRecord, LoanReceipt, SettleRecords};
+use parking_lot::Mutex;
+use quorate::{ErrorCode, Group, GroupRecord, LoanReceipt, SettleRecords, SettledRecords};
 use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
@@ -40,7 +41,9 @@ pub(super) struct SentRecord {
 
 impl SentRecord {
     pub(super) fn ack(self, group: &Group, sender: &AnswerSender) -> StoredAnswer {
-        let by_receipt = self.lease.map(|receipt| group.settle().ack(receipt));
+        let by_receipt = self
+            .lease
+            .map(|receipt| (receipt, group.settle().ack(receipt)));
         let by_member = self.into_record().map(GroupRecord::ack_wait);
         let stored = sender.clone().store(by_member, by_receipt);
         Box::pin(async { require_valid(stored.await?) })
@@ -58,10 +61,11 @@ impl SentRecord {
             .into_record()
             .map(|record| record.nack_because(nack.reason(), nack.delay()));
 
-        let by_receipt = group.settle().nack(lease?, nack.reason(), nack.delay());
+        let receipt = lease?;
+        let request = group.settle().nack(receipt, nack.reason(), nack.delay());
         let stored = sender
             .clone()
-            .store(given.map(|()| group.commit()), Some(by_receipt));
+            .store(given.map(|()| group.commit()), Some((receipt, request)));
         // A record whose receipt is lost is delivered again too.
         Some(Box::pin(async { stored.await.map(drop) }))
     }
@@ -78,10 +82,11 @@ impl SentRecord {
             .into_record()
             .map(|record| record.reject(reject.reason()));
 
-        let by_receipt = group.settle().reject(lease?, reject.reason());
+        let receipt = lease?;
+        let request = group.settle().reject(receipt, reject.reason());
         let stored = sender
             .clone()
-            .store(given.map(|()| group.commit()), Some(by_receipt));
+            .store(given.map(|()| group.commit()), Some((receipt, request)));
         Some(Box::pin(async { require_valid(stored.await?) }))
     }
 
@@ -115,20 +120,33 @@ impl SentRecord {
 #[derive(Debug, Clone)]
 pub(super) struct AnswerSender {
     requests: Arc<Semaphore>,
+    /// The receipts of the answers that wait for their turn or for a leader, by their texts.
+    waiting: Arc<Mutex<BTreeMap<String, LoanReceipt>>>,
 }
 
 impl AnswerSender {
     pub(super) fn new() -> Self {
         Self {
             requests: Arc::new(Semaphore::new(RECEIPT_REQUESTS_MAX)),
+            waiting: Arc::default(),
         }
+    }
+
+    /// The leases that must be renewed although the worker has answered for their jobs. Otherwise
+    /// a finished job would run again if its answer waits for longer than its lease lasts.
+    pub(super) fn waiting_leases(&self) -> Vec<LoanReceipt> {
+        self.waiting.lock().values().copied().collect()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.lock().is_empty()
     }
 
     /// Uses the receipt unless the member has stored the answer. Returns whether it was valid.
     async fn store(
         self,
         by_member: Option<impl Future<Output = quorate::Result<()>>>,
-        by_receipt: Option<SettleRecords>,
+        by_receipt: Option<(LoanReceipt, SettleRecords)>,
     ) -> Result<bool, Problem> {
         if let Some(stored) = by_member {
             match stored.await {
@@ -138,19 +156,34 @@ impl AnswerSender {
                 Err(_) => {}
             }
         }
-        let Some(request) = by_receipt else {
+        let Some((receipt, request)) = by_receipt else {
             return Ok(false);
         };
 
-        // A worker cannot answer twice on one connection, so this waits until a leader decides.
-        loop {
+        let attempt = move || request.clone().repeated().into_future();
+        Ok(self.send(receipt, attempt).await?.lost.is_empty())
+    }
+
+    /// A worker cannot answer twice on one connection, so this waits until a leader decides.
+    async fn send<F: Future<Output = quorate::Result<SettledRecords>>>(
+        &self,
+        receipt: LoanReceipt,
+        attempt: impl Fn() -> F,
+    ) -> quorate::Result<SettledRecords> {
+        self.waiting.lock().insert(receipt.to_string(), receipt);
+
+        let decided = loop {
             // The semaphore is never closed.
             let _permit = self.requests.acquire().await;
-            match request.clone().repeated().await {
+            match attempt().await {
                 Err(error) if error.code() == ErrorCode::TIMEOUT => {}
-                settled => return Ok(settled?.lost.is_empty()),
+                decided => break decided,
             }
-        }
+        };
+
+        // Only the end of the connection drops this future earlier, and the renewals end with it.
+        self.waiting.lock().remove(&receipt.to_string());
+        decided
     }
 }
 
@@ -159,4 +192,37 @@ fn require_valid(is_valid: bool) -> Result<(), Problem> {
     is_valid
         .then_some(())
         .ok_or_else(|| Problem::of(ErrorCode::STALE_GENERATION, detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use quorate_protocol::TopicId;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lease_needs_renewal_until_its_answer_is_stored() {
+        const ANSWERS: usize = RECEIPT_REQUESTS_MAX + 1;
+        let id = TopicId::new(1);
+        let sender = AnswerSender::new();
+        let outage = CancellationToken::new();
+        let attempt = || outage.cancelled().map(|()| Ok(SettledRecords::default()));
+
+        let mut answers = Vec::new();
+        for offset in 0..ANSWERS {
+            let receipt = format!("r1-{id}-{id}-0-{offset}-1-1").parse().unwrap();
+            let mut answer = Box::pin(sender.send(receipt, attempt));
+            assert!(answer.as_mut().now_or_never().is_none());
+            answers.push(answer);
+        }
+        assert_eq!(sender.waiting_leases().len(), ANSWERS);
+
+        outage.cancel();
+        for answer in answers {
+            answer.await.unwrap();
+        }
+        assert!(sender.is_idle());
+    }
 }
