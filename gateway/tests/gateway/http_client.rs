@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Request, StatusCode};
+use axum::http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use quorate_certs::Issued;
@@ -16,6 +18,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -23,6 +26,9 @@ use crate::contract;
 use crate::server::TestServer;
 
 pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
+
+/// The gateway closes a connection that is idle for 30 s.
+const IDLE_MAX: Duration = Duration::from_secs(20);
 
 /// A response with its complete body.
 #[derive(Debug)]
@@ -38,10 +44,12 @@ impl HttpResponse {
     }
 }
 
-/// One connection to the gateway.
+/// One connection to the gateway, which is replaced if it was unused for [`IDLE_MAX`].
 pub(crate) struct HttpClient {
     sender: http1::SendRequest<Body>,
-    host: String,
+    address: SocketAddr,
+    tls: TlsConnector,
+    used: Instant,
     _tasks: JoinSet<()>,
 }
 
@@ -52,24 +60,40 @@ impl HttpClient {
     }
 
     pub(crate) async fn connect(server: &TestServer, identity: Option<&Issued>) -> Self {
-        let address = server.gateway.address();
-        let stream = dial(server, address, identity).await.unwrap();
+        Self::connect_to(server.gateway.address(), connector(server, identity)).await
+    }
+
+    async fn connect_to(address: SocketAddr, tls: TlsConnector) -> Self {
+        let stream = handshake(address, &tls).await.unwrap();
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { drop(connection.await) });
         Self {
             sender,
+            address,
+            tls,
+            used: now(),
             _tasks: tasks,
-            host: address.to_string(),
         }
     }
 
-    /// Sends a request and checks the response against the OpenAPI document.
-    pub(crate) async fn send(&mut self, mut request: Request<Body>) -> HttpResponse {
-        let host = self.host.parse().unwrap();
+    async fn start(&mut self, mut request: Request<Body>) -> Response<Incoming> {
+        if self.used.elapsed() >= IDLE_MAX {
+            *self = Box::pin(Self::connect_to(self.address, self.tls.clone())).await;
+        }
+
+        let host = self.address.to_string().parse().unwrap();
         request.headers_mut().entry("host").or_insert(host);
+        let response = self.sender.send_request(request).await.unwrap();
+
+        self.used = now();
+        response
+    }
+
+    /// Sends a request and checks the response against the OpenAPI document.
+    pub(crate) async fn send(&mut self, request: Request<Body>) -> HttpResponse {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let answer = self.sender.send_request(request).await.unwrap();
+        let answer = self.start(request).await;
         let (parts, body) = answer.into_parts();
         let answer = HttpResponse {
             status: parts.status,
@@ -84,19 +108,12 @@ impl HttpClient {
     }
 
     /// Opens a stream, and returns its body.
-    pub(crate) async fn open(
-        &mut self,
-        path: &str,
-        headers: &[(&str, &str)],
-    ) -> hyper::body::Incoming {
-        let request = Request::get(path).header("host", &self.host);
+    pub(crate) async fn open(&mut self, path: &str, headers: &[(&str, &str)]) -> Incoming {
+        let request = Request::get(path);
         let request = headers.iter().fold(request, |request, (name, value)| {
             request.header(*name, *value)
         });
-        let answer = self
-            .sender
-            .send_request(request.body(Body::default()).unwrap());
-        let answer = answer.await.unwrap();
+        let answer = self.start(request.body(Body::default()).unwrap()).await;
         assert_eq!(answer.status(), 200);
         answer.into_body()
     }
@@ -142,6 +159,10 @@ pub(crate) async fn dial(
     address: SocketAddr,
     identity: Option<&Issued>,
 ) -> std::io::Result<TlsStream<TcpStream>> {
+    handshake(address, &connector(server, identity)).await
+}
+
+fn connector(server: &TestServer, identity: Option<&Issued>) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     let ca = CertificateDer::from_pem_file(&server.files.certificates.peer_ca).unwrap();
     roots.add(ca).unwrap();
@@ -158,14 +179,24 @@ pub(crate) async fn dial(
             tls.with_client_auth_cert(chain, key).unwrap()
         }
     };
+    TlsConnector::from(Arc::new(tls))
+}
+
+async fn handshake(
+    address: SocketAddr,
+    tls: &TlsConnector,
+) -> std::io::Result<TlsStream<TcpStream>> {
     let stream = TcpStream::connect(address).await?;
     let name = ServerName::try_from("localhost").unwrap();
-    TlsConnector::from(Arc::new(tls))
-        .connect(name, stream)
-        .await
+    tls.connect(name, stream).await
 }
 
 fn chain(path: &Path) -> Vec<CertificateDer<'static>> {
     let chain = CertificateDer::pem_file_iter(path).unwrap();
     chain.collect::<Result<_, _>>().unwrap()
+}
+
+#[expect(clippy::disallowed_methods, reason = "the gateway uses this clock")]
+fn now() -> Instant {
+    Instant::now()
 }

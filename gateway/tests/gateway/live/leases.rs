@@ -306,14 +306,11 @@ async fn hung_worker_keeps_its_slot_and_no_prefetched_job() {
     .await;
     expect_loss(&mut socket, &hung["receipt"]).await;
 
+    let wanted = json!({"topics":["socket"],"max":JOBS,"hold_ms":600_000});
     let mut left = JOBS - ANSWERED - 1;
     while left > 0 {
-        let taken = post(
-            &mut admin,
-            "socket/take",
-            &json!({"topics":["socket"],"max":JOBS}),
-        )
-        .await;
+        let taking = post(&mut admin, "socket/take", &wanted);
+        let taken = socket.keep_alive_during(taking).await;
         left -= taken["records"].as_array().unwrap().len();
     }
     assert_eq!(socket.answer(json!({"type":"ping"})).await["type"], "pong");
