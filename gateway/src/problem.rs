@@ -376,17 +376,27 @@ fn status_and_name(code: ErrorCode) -> (StatusCode, &'static str) {
     }
 }
 
+/// Whether an error is final only for the client of this gateway, so that the same request works at
+/// another one. That client is closed at a shutdown, and refused after the removal of its broker.
+fn concerns_own_client(code: ErrorCode) -> bool {
+    let (status, _) = status_and_name(code);
+    status == StatusCode::UNAUTHORIZED
+        || matches!(
+            code,
+            ErrorCode::CLOSED | ErrorCode::TLS | ErrorCode::IDENTITY_FILES
+        )
+}
+
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let (mut status, mut name) = status_and_name(error.code());
         let mut retry_after = error.retry_after();
-        // The brokers have refused the certificate of this gateway, as after the removal of its
-        // broker. The caller's credentials work at another one.
-        if status == StatusCode::UNAUTHORIZED {
+        if concerns_own_client(error.code()) {
             status = StatusCode::SERVICE_UNAVAILABLE;
             name = "UNAVAILABLE";
             retry_after = Some(Duration::from_secs(1));
         }
+
         let detail = match (error.outcome(), error.help()) {
             // Only the caller can find out whether the work was done, so the response says how.
             (Outcome::Unknown, Some(help)) => format!("{error} ({help})"),

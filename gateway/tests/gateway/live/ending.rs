@@ -1,10 +1,12 @@
-//! What subscribers receive when their topic is deleted or the gateway shuts down.
+//! What callers receive when their topic is deleted or the gateway shuts down.
 
 use std::time::Duration;
 
+use quorate_gateway::Limits;
 use serde_json::json;
 
 use crate::http_client::HttpClient;
+use crate::live::client;
 use crate::live::socket::Socket;
 use crate::server::TestServer;
 
@@ -77,4 +79,19 @@ async fn closing_gateway_notifies_subscribers() {
     };
     tokio::join!(closing, leaving);
     drop(broker);
+}
+
+#[quorate_tests::test]
+async fn closed_client_of_the_gateway_permits_a_retry() {
+    let server = TestServer::start().await;
+    let cluster = client(&server).await;
+    let stopping = TestServer::in_front_of(Limits::default(), Some(cluster.clone())).await;
+    cluster.close(quorate_tests::PATIENCE).await.unwrap();
+
+    let refused = HttpClient::admin(&stopping).await.get("/v1/topics").await;
+
+    assert_eq!(refused.status, 503);
+    assert_eq!(refused.json()["code"], "QRT-0805");
+    assert_eq!(refused.json()["retryable"], true);
+    assert_eq!(refused.headers["retry-after"], "1");
 }
