@@ -249,7 +249,11 @@ pub(super) async fn log_while_waiting<T>(
         if let Ok(output) = timeout(next_log, &mut work).await {
             return output;
         }
-        tracing::info!("waiting {what}: {}", reason());
+
+        match reason().as_str() {
+            "" => tracing::info!("waiting {what}"),
+            reason => tracing::info!("waiting {what}: {reason}"),
+        }
         next_log = WAIT_LOG_INTERVAL;
     }
 }
