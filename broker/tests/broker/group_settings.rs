@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use quorate::{Client, ErrorCode, Group, GroupRecord, JoinGroup};
+use quorate_broker::auth::{Principal, TrustDomain};
 use quorate_broker::{Broker, InitMode};
 
+use crate::monitor::value;
 use crate::sdk::connect;
 use crate::world::Site;
 
@@ -105,4 +108,24 @@ async fn place_differs_in_a_topic_that_was_created_again() {
         (second.partition, second.offset)
     );
     assert_ne!(first, second);
+}
+
+#[quorate_tests::test]
+async fn members_that_start_together_share_their_groups_creation() {
+    const MEMBERS: u32 = 500;
+    let site = Site::new();
+    let broker = site.start().await;
+    let monitor = broker.monitor();
+    let metadata = monitor.metadata().unwrap();
+    let domain = TrustDomain::parse("shop").unwrap();
+    let worker = Principal::parse("spiffe://shop/client/worker", &domain).unwrap();
+    let flushes = || value(&monitor, "fsync_latency_seconds_count");
+    let before = flushes();
+
+    let joining = (0..MEMBERS).map(|_| metadata.consumer_group("workers", &[], &worker));
+    let groups = try_join_all(joining).await.unwrap();
+
+    assert!(groups.iter().all(|group| group.id == groups[0].id));
+    let spent = flushes() - before;
+    assert!((1.0..f64::from(MEMBERS / 10)).contains(&spent), "{spent}");
 }

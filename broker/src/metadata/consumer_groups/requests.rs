@@ -84,25 +84,40 @@ impl Metadata {
         let known = self.topology().consumer_group(name).cloned();
         let group = match known {
             Some(group) => group,
-            None => {
-                validate::new_name(name)?;
-                let command = Command::Group(GroupCommand::Create {
-                    name: name.to_owned(),
-                    created_us: self.shared.clock.now_micros(),
-                    settings,
-                    author: self.author(by),
-                });
-                self.propose(command).await?;
-                let mut topology = self.watch();
-                // The sender lives as long as `self`, so the wait cannot fail.
-                let created = topology.wait_for(|topology| topology.consumer_group(name).is_some());
-                let created = created.await.ok();
-                let created = created.and_then(|topology| topology.consumer_group(name).cloned());
-                created.ok_or_else(|| unknown_group(name))?
-            }
+            None => self.create_consumer_group(name, settings, by).await?,
         };
         check_settings(&group, expected)?;
         Ok(group)
+    }
+
+    async fn create_consumer_group(
+        &self,
+        name: &str,
+        settings: GroupSettings,
+        by: &Principal,
+    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
+        validate::new_name(name)?;
+        let command = Command::Group(GroupCommand::Create {
+            name: name.to_owned(),
+            created_us: self.shared.clock.now_micros(),
+            settings,
+            author: self.author(by),
+        });
+
+        let mut topology = self.watch();
+        let created = async {
+            // The sender lives as long as `self`, so the wait cannot fail.
+            let created = topology.wait_for(|topology| topology.consumer_group(name).is_some());
+            created.await.ok()?.consumer_group(name).cloned()
+        };
+
+        // Members start together, and a broker proposes one command at a time. Those that still
+        // wait for their turn when the group exists must not delay other changes.
+        tokio::select! {
+            biased;
+            group = created => group.ok_or_else(|| unknown_group(name)),
+            Err(error) = self.propose(command) => Err(error),
+        }
     }
 
     /// Creates a consumer group, or changes its settings.
