@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use quinn::{Endpoint, Incoming};
-use quorate_net::connecting::backs_off;
+use quorate_net::connecting::{DialRank, backs_off};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -23,6 +23,8 @@ use crate::transport::shared_connection::AuthenticatedConnection;
 pub(crate) const ACCEPTED_MAX: usize = 64;
 /// How often the other tasks run between two handshakes. On an idle broker that takes no time.
 const ROUNDS_PER_HANDSHAKE: usize = 2;
+/// The same after the first handshake of a client, which brings further handshakes and requests.
+const ROUNDS_PER_NEW_CLIENT: usize = 16;
 
 /// The task that decides about each connection attempt. Each handshake runs in a task of its own,
 /// so that none delays the next decision.
@@ -66,7 +68,7 @@ impl Acceptor {
         while let Some(surplus) = waiting.pop_surplus(now) {
             self.shed(surplus, ShedReason::Busy);
         }
-        waiting.pop_newest()
+        waiting.pop_next()
     }
 
     fn enqueue(&self, incoming: Incoming, waiting: &mut WaitingAttempts<Incoming>) {
@@ -78,7 +80,8 @@ impl Acceptor {
         if is_unwanted || self.refused.contains(id) {
             incoming.refuse();
         } else {
-            waiting.push(self.handshaker.clock.monotonic(), incoming);
+            let now = self.handshaker.clock.monotonic();
+            waiting.push(now, DialRank::of(&id), incoming);
         }
     }
 
@@ -88,10 +91,15 @@ impl Acceptor {
         let now = self.handshaker.clock.monotonic();
         match self.limiter.check(source, validated, now) {
             Admission::Accept(guard) => {
+                let rounds = match DialRank::of(&incoming.orig_dst_cid()) {
+                    DialRank::CONNECTED => ROUNDS_PER_HANDSHAKE,
+                    _ => ROUNDS_PER_NEW_CLIENT,
+                };
                 self.begin_handshake(incoming, guard);
+
                 // A handshake costs as much as dozens of requests. If a fleet could begin them all
                 // at once, the packets of open connections would wait in the socket for seconds.
-                for _ in 0..ROUNDS_PER_HANDSHAKE {
+                for _ in 0..rounds {
                     tokio::task::yield_now().await;
                 }
             }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn_proto::{Endpoint, EndpointConfig};
 use quorate_broker::transport::{Limits, Timings};
-use quorate_net::connecting::first_connection_id;
+use quorate_net::connecting::{DialRank, first_connection_id};
 use quorate_protocol::ErrorCode;
 use quorate_tests::Nat;
 use tokio::net::UdpSocket;
@@ -94,7 +94,7 @@ async fn flood_of_initials_gets_retries_and_clients_still_connect() {
 async fn assert_refused_at_once(world: &World, endpoint: &quinn::Endpoint) {
     let crypto = QuicClientConfig::try_from(world.tls(Some(&world.alice()))).unwrap();
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(7)));
+    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(DialRank::CONNECTED, 7)));
 
     let dialling = endpoint.connect_with(config, world.address(), "localhost");
     let error = dialling.unwrap().await.unwrap_err();

@@ -1,5 +1,5 @@
-//! What both sides of a new connection agree on: how long it may take, and whether an attempt that
-//! a broker sheds gets an answer.
+//! What both sides of a new connection agree on: how long it may take, which attempt a busy broker
+//! serves first, and whether one that it sheds gets an answer.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,11 +14,43 @@ const CHECKS: u32 = 10;
 /// Begins the first connection id of a client that waits after a refusal. A broker sheds an attempt
 /// before it reads the ClientHello, so nothing in that can say so.
 const BACKS_OFF: &[u8] = b"qrt1";
+/// A client without a connection loses one rank in this time.
+const RANK_MILLIS: u128 = 250;
+
+/// A busy broker serves the attempt with the lowest rank first.
+///
+/// A client needs several brokers. If each chose at random, most clients of a starting fleet would
+/// have some of their connections, and their retries would leave no time for the missing ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DialRank(u8);
+
+impl DialRank {
+    /// Of a client that has a connection to the cluster already.
+    pub const CONNECTED: Self = Self(0);
+
+    /// Of a client that has tried for this long to get a connection. The latest comes first, so
+    /// that an operator's command does not wait for a whole fleet.
+    #[must_use]
+    pub fn unconnected(waited: Duration) -> Self {
+        Self(u8::try_from(1 + waited.as_millis() / RANK_MILLIS).unwrap_or(u8::MAX))
+    }
+
+    /// Of the attempt with this id. One that names no rank counts as a first attempt.
+    #[must_use]
+    pub fn of(first_id: &ConnectionId) -> Self {
+        match first_id.strip_prefix(BACKS_OFF) {
+            Some([rank, ..]) => Self(*rank),
+            _ => Self::unconnected(Duration::ZERO),
+        }
+    }
+}
 
 /// The first destination connection id of a client that waits after a refusal.
 #[must_use]
-pub fn first_connection_id(random: u128) -> ConnectionId {
-    ConnectionId::new(&[BACKS_OFF, &random.to_le_bytes()].concat())
+pub fn first_connection_id(rank: DialRank, random: u128) -> ConnectionId {
+    // An id has at most 20 bytes.
+    let [random @ .., _] = random.to_le_bytes();
+    ConnectionId::new(&[BACKS_OFF, &[rank.0], &random].concat())
 }
 
 /// Whether an attempt with this id may be refused. Clients up to version 0.6 would fail to start,
@@ -66,6 +98,22 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+
+    #[test]
+    fn id_carries_a_rank_that_grows_up_to_its_maximum() {
+        for (millis, expected) in [(0, 1), (249, 1), (250, 2), (63_500, 255), (63_750, 255)] {
+            let rank = DialRank::unconnected(Duration::from_millis(millis));
+            let id = first_connection_id(rank, u128::MAX);
+            assert_eq!(DialRank::of(&id), DialRank(expected));
+        }
+    }
+
+    #[test]
+    fn id_without_a_rank_counts_as_a_first_attempt() {
+        for id in [BACKS_OFF, &[0; 20]] {
+            assert_eq!(DialRank::of(&ConnectionId::new(id)), DialRank(1));
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     #[expect(clippy::disallowed_methods, reason = "the clock is paused")]

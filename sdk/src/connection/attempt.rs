@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_net::SourcePort;
+use quorate_net::connecting::DialRank;
 
 /// A short interval finds a broker that is just starting.
 pub(crate) const RESEND_MIN: Duration = Duration::from_millis(300);
@@ -15,6 +16,7 @@ const RESEND_MAX: Duration = Duration::from_secs(6);
 #[derive(Debug)]
 pub(crate) struct DialAttempt {
     pub(super) port: SourcePort,
+    pub(crate) rank: DialRank,
     resend: Duration,
     answered: AtomicBool,
     shed: AtomicBool,
@@ -22,9 +24,10 @@ pub(crate) struct DialAttempt {
 
 impl DialAttempt {
     /// The first packets are sent again after `resend`, and then at doubling intervals.
-    pub(crate) fn new(port: SourcePort, resend: Duration) -> Self {
+    pub(crate) fn new(port: SourcePort, rank: DialRank, resend: Duration) -> Self {
         Self {
             port,
+            rank,
             resend: resend.clamp(RESEND_MIN, RESEND_MAX),
             answered: AtomicBool::new(false),
             shed: AtomicBool::new(false),

@@ -261,7 +261,9 @@ pub(super) fn client_config(
         .map_err(|error| Error::new(ErrorCode::INTERNAL, error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
     config.transport_config(Arc::new(transport(limit, congestion, attempt)));
-    config.initial_dst_cid_provider(Arc::new(|| first_connection_id(random_id())));
+
+    let rank = attempt.rank;
+    config.initial_dst_cid_provider(Arc::new(move || first_connection_id(rank, random_id())));
     Ok(config)
 }
 

@@ -4,6 +4,7 @@
 //! failure from the schedule.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_protocol::BrokerId;
@@ -81,7 +82,9 @@ impl Pool {
 
                 let mut until = links.schedule.due(target, is_search);
                 if until <= now {
-                    break links.schedule.begin(target, now, self.pause_rule(target));
+                    let is_connected = links.usable().next().is_some();
+                    let rule = self.pause_rule(target);
+                    break links.schedule.begin(target, now, rule, is_connected);
                 }
                 if let Some(failed) = links.schedule.failure(target).filter(|_| !is_search) {
                     until = until.min(since + failed.took.max(TURN_WAIT_MIN));
@@ -140,6 +143,19 @@ impl Pool {
             drop(links);
             self.rescheduled.notify_waiters();
         }
+    }
+
+    /// Whether this broker has shed the last attempt, while another one reports new leaders by
+    /// itself. Asking for them would then only add to the load of a busy cluster.
+    pub(crate) fn can_wait_for(&self, broker: BrokerId) -> bool {
+        let links = self.links.lock();
+        let target = links.target_of(broker);
+        let failure = target.and_then(|target| links.schedule.failure(&target));
+        let reports_leaders =
+            |link: &Arc<Link>| link.broker != broker && link.follows_topics.load(Ordering::Relaxed);
+
+        failure.is_some_and(|failed| failed.attempt.is_shed())
+            && links.usable().any(reports_leaders)
     }
 
     fn pause_rule(&self, target: &DialTarget) -> PauseRule {

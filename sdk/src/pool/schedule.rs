@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::SourcePort;
+use quorate_net::connecting::DialRank;
 use quorate_protocol::BrokerId;
 use tokio::sync::watch;
 
@@ -86,7 +87,7 @@ pub(super) struct RunningDial {
 #[derive(Debug)]
 pub(super) struct FailedDial {
     target: DialTarget,
-    attempt: Arc<DialAttempt>,
+    pub(super) attempt: Arc<DialAttempt>,
     series: DialSeries,
     pub(super) took: Duration,
     pub(super) error: Error,
@@ -144,6 +145,7 @@ impl DialSchedule {
         target: &DialTarget,
         now: Duration,
         rule: PauseRule,
+        is_connected: bool,
     ) -> (Arc<DialAttempt>, SharedDial) {
         if self.outage.is_none() {
             self.failed
@@ -153,7 +155,8 @@ impl DialSchedule {
         let failed = self.failure(target);
         let earlier = self.outage.or_else(|| failed.map(|failed| failed.series));
         let since = earlier.map_or(now, |series| series.since);
-        let pause = rule.after(now.saturating_sub(since));
+        let waited = now.saturating_sub(since);
+        let pause = rule.after(waited);
         let series = DialSeries {
             since,
             due: now + pause,
@@ -169,7 +172,12 @@ impl DialSchedule {
             self.outage = Some(series);
         }
 
-        let attempt = Arc::new(DialAttempt::new(port, resend));
+        let rank = if is_connected {
+            DialRank::CONNECTED
+        } else {
+            DialRank::unconnected(waited)
+        };
+        let attempt = Arc::new(DialAttempt::new(port, rank, resend));
         let (result, shared) = watch::channel(None);
         self.running.push(RunningDial {
             target: target.clone(),
@@ -265,7 +273,7 @@ mod tests {
     }
 
     fn fail(schedule: &mut DialSchedule, broker: u16, now: Duration, is_connected: bool) {
-        let (attempt, _) = schedule.begin(&target(broker), now, RULE);
+        let (attempt, _) = schedule.begin(&target(broker), now, RULE, is_connected);
         let ended = schedule.end(&attempt).unwrap();
         let error = Error::new(ErrorCode::CONNECT, "no answer");
         schedule.note_failure(&ended, error, now, is_connected);
@@ -298,7 +306,7 @@ mod tests {
     #[test]
     fn pause_after_a_shed_attempt_begins_with_the_answer() {
         let mut schedule = DialSchedule::default();
-        let (attempt, _) = schedule.begin(&target(1), s(0), RULE);
+        let (attempt, _) = schedule.begin(&target(1), s(0), RULE, true);
         let answered = s(5);
 
         attempt.note_shed();
@@ -307,6 +315,21 @@ mod tests {
         schedule.note_failure(&ended, error, answered, true);
 
         assert_eq!(schedule.due(&target(1), false), answered + s(2));
+    }
+
+    #[test]
+    fn attempt_loses_rank_only_without_a_connection() {
+        let waited = s(9);
+        for (is_connected, rank) in [
+            (true, DialRank::CONNECTED),
+            (false, DialRank::unconnected(waited)),
+        ] {
+            let mut schedule = DialSchedule::default();
+            fail(&mut schedule, 1, s(0), is_connected);
+
+            let (attempt, _) = schedule.begin(&target(1), waited, RULE, is_connected);
+            assert_eq!(attempt.rank, rank);
+        }
     }
 
     #[test]

@@ -101,11 +101,14 @@ impl LeaderAttempts {
             let _ = connected.await;
             return;
         }
+
+        let is_busy = tried.leader.is_some_and(|id| core.pool.can_wait_for(id));
         let elsewhere = core.topology.redirect(partition_ref, tried, named);
         match elsewhere {
             Redirect::NewTerm => return,
             Redirect::OtherLeader if retry.hop(core.clock.monotonic()) => return,
             Redirect::OtherLeader => {}
+            Redirect::None if is_busy => {}
             Redirect::None => core.topology.mark_stale(partition_ref.name, tried.seen),
         }
         let wait = retry.wait(random());
@@ -156,7 +159,7 @@ impl Core {
     }
 
     /// Runs `work`, which needs an answer of `leader`. Fails as soon as another broker is known to
-    /// lead. While the answer is late, other brokers are asked for the leader.
+    /// lead. While the answer is late, other brokers are asked, unless the leader says it is busy.
     pub(crate) async fn while_leader_unchanged<T>(
         self: &Arc<Self>,
         partition_ref: PartitionRef<'_>,
@@ -166,7 +169,9 @@ impl Core {
         let probing = async {
             loop {
                 self.executor.sleep(self.pool.patience(ANSWER_WAIT)).await;
-                self.probe(partition_ref.name, leader);
+                if !self.pool.can_wait_for(leader) {
+                    self.probe(partition_ref.name, leader);
+                }
             }
         };
         tokio::select! {

@@ -150,6 +150,28 @@ async fn absent_broker_costs_little_and_is_used_once_elected() {
 }
 
 #[quorate_tests::test(start_paused = true)]
+async fn leader_that_sheds_causes_no_requests_to_other_brokers() {
+    let cluster = DistantCluster::start(2).await;
+    let client = cluster.client().await;
+    let fakes = &cluster.fakes;
+    fakes.stop(1, true);
+    sleep(SECOND).await;
+
+    let counting = async {
+        sleep(2 * SECOND).await;
+        let before = fakes.metadata_requests();
+        sleep(MINUTE).await;
+        assert_eq!(fakes.metadata_requests(), before);
+
+        fakes.lead(2);
+        Instant::now()
+    };
+    let (_, elected) = tokio::join!(publish(&client, "waiting"), counting);
+
+    assert!(elected.elapsed() < SECOND, "{:?}", elected.elapsed());
+}
+
+#[quorate_tests::test(start_paused = true)]
 async fn handshake_with_progress_outlasts_the_connect_timeout() {
     let cluster = DistantCluster::start(1).await;
     cluster.nats[0].set_delay(4 * SECOND);

@@ -81,6 +81,7 @@ struct State {
     names_taken: bool,
     /// The brokers that received a request for a stream.
     asked: Vec<u16>,
+    metadata_requests: usize,
     /// Requests that no broker answers.
     unanswered: Vec<Op>,
     /// Received batches: the broker, and the first sequence.
@@ -376,6 +377,10 @@ impl FakeCluster {
         self.shared.state.lock().interested
     }
 
+    pub(crate) fn metadata_requests(&self) -> usize {
+        self.shared.state.lock().metadata_requests
+    }
+
     /// The brokers that received a request for a stream, in order.
     pub(crate) fn asked(&self) -> Vec<u16> {
         self.shared.state.lock().asked.clone()
@@ -521,6 +526,9 @@ impl FakeStream {
                     match header.kind {
                         Kind::REQUEST => {
                             let request = Request::decode_frame(&header, &body).ok()?;
+                            if request.op == Op::METADATA {
+                                self.shared.state.lock().metadata_requests += 1;
+                            }
                             if request.op == Op::METADATA && !std::mem::replace(&mut interested, true) {
                                 self.shared.state.lock().interested += 1;
                             }
