@@ -38,7 +38,7 @@ impl Size {
 
     /// Ends a step that is stuck, so that the later ones still run. Longer than a delivery timeout.
     pub(crate) fn step_limit(self) -> Duration {
-        self.seconds(120, 60)
+        self.seconds(240, 60)
     }
 
     /// `COMPANY_IMPORTERS`. Each buffers 32 MiB, and by default the disks write all these buffers
