@@ -133,16 +133,21 @@ impl Pool {
 
     /// Ends the pause for a broker that has won an election, and so is running.
     pub(super) fn note_elected(&self, broker: BrokerId) {
-        let stale = self
-            .clock
-            .monotonic()
-            .saturating_sub(self.patience(RESEND_MIN));
+        let patience = self.patience(RESEND_MIN);
         let mut links = self.links.lock();
-        if let Some(target) = links.target_of(broker) {
-            links.schedule.reset(Some(&target), stale);
-            drop(links);
-            self.rescheduled.notify_waiters();
-        }
+        let Some(target) = links.target_of(broker) else {
+            return;
+        };
+
+        // An attempt after a failure repeats its packets only after seconds, however new it is.
+        let stale = match links.schedule.failure(&target) {
+            Some(_) => Duration::MAX,
+            None => self.clock.monotonic().saturating_sub(patience),
+        };
+        links.schedule.reset(Some(&target), stale);
+        drop(links);
+
+        self.rescheduled.notify_waiters();
     }
 
     /// Whether this broker has shed the last attempt, while another one reports new leaders by

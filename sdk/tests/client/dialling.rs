@@ -142,6 +142,11 @@ async fn absent_broker_costs_little_and_is_used_once_elected() {
     let rate = cluster.bits_per_second_in_the_second_minute().await;
     assert!(rate < 5_000, "{rate}");
 
+    // The worst moment is just after the packets of an attempt were lost.
+    while cluster.nats[1].take_offered_bytes() == 0 {
+        sleep(SECOND / 10).await;
+    }
+
     let began = Instant::now();
     cluster.nats[1].set_cut(false);
     cluster.fakes.lead(2);
