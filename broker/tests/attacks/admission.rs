@@ -58,28 +58,32 @@ async fn flood_of_initials_gets_retries_and_clients_still_connect() {
     let flood = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let packets = initials(&world, 1_000);
     let before = resident();
-    let sending = async {
-        for packet in &packets {
+
+    let mut buffer = [0; 2_048];
+    let mut handshakes = std::collections::BTreeSet::new();
+    let mut sent = 0;
+    let mut retries = 0;
+    // The answers to a larger burst would overflow the socket of this test.
+    for burst in packets.chunks(50) {
+        for packet in burst {
             flood.send_to(packet, world.address()).await.unwrap();
+            sent += 1;
             tokio::task::yield_now().await;
         }
-    };
-    let counting = async {
-        let mut buffer = [0; 2_048];
-        let (mut retries, mut others) = (0, std::collections::BTreeSet::new());
-        // The broker answers each packet after the first 64 with a Retry at once.
-        while retries < packets.len() - 64 {
+
+        // The broker answers all but 64 packets with a Retry.
+        while retries + 64 < sent {
             let (len, _) = flood.recv_from(&mut buffer).await.unwrap();
             if is_retry(&buffer[..len]) {
                 retries += 1;
             } else {
                 // The connection id of the client identifies a handshake.
-                others.insert(buffer[6..14].to_vec());
+                handshakes.insert(buffer[6..14].to_vec());
             }
         }
-        others.len()
-    };
-    let ((), begun) = tokio::join!(sending, counting);
+    }
+
+    let begun = handshakes.len();
     assert!(begun <= 64, "{begun} handshakes were begun");
     let grown = resident().saturating_sub(before);
     assert!(
