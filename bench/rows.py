@@ -99,23 +99,24 @@ class Result(TypedDict):
     others: dict[str, Other]
 
 
-USUAL = "--nodes 3 --size 128B --duration 10s --warmup 500ms"
+USUAL = "--nodes 3 --size 128B --duration 4s --warmup 500ms"
 STREAM = "rabbitmq:stream"
-# A backlog that takes 10 s to read would take far longer to fill, so it is read repeatedly.
+# A backlog that takes 4 s to read would take far longer to fill, so it is read repeatedly.
 READ = "sub --rate 0 --consumers 2 --reread"
 PUBLISH_1K = "pub --size 1KiB"
 BACKLOG, BACKLOG_1K = f"{READ} --messages 2000000", f"{READ} --messages 250000 --size 1KiB"
 STEADY = "e2e --rate 3000 --size 1KiB"
-SINGLE, SINGLE_RIVALS = "pub --in-flight 1", "rabbitmq,nats"
+SINGLE, SINGLE_RIVALS = "pub --in-flight 1", f"rabbitmq,{STREAM},nats,nats:fsync"
 BROKERS = Table(
     "brokers",
     USUAL,
     [
-        Row("publish", "Publish", "pub", RATE, f"rabbitmq,{STREAM}"),
+        Row("publish", "Publish", "pub", RATE, f"rabbitmq,{STREAM},nats:fsync"),
         Row("publish-1k", "Publish 1 KiB", PUBLISH_1K, RATE, STREAM),
         Row("backlog", "Read a backlog", BACKLOG, RATE, STREAM),
         Row("backlog-1k", "Read 1 KiB", BACKLOG_1K, RATE, STREAM),
-        Row("queue", "Work queue", "queue --messages 0", RATE, "rabbitmq"),
+        Row("queue", "Work queue", "queue --messages 0", RATE, "rabbitmq,nats"),
+        Row("group", "Consumer group", "group --messages 0", RATE, "nats"),
         Row("latency", "Ack at 3,000/s, median", STEADY, ACK, "nats"),
         Row("latency-p99", "Ack at 3,000/s, p99", STEADY, ACK_P99, "nats"),
         Row("one-in-flight", "Ack of one in flight, median", SINGLE, ACK, SINGLE_RIVALS),
@@ -127,9 +128,7 @@ JUMBO_FRAMES = Table(
     "jumbo-frames",
     USUAL,
     [
-        Row("jumbo-publish", "Publish", "pub", RATE, STREAM),
         Row("jumbo-publish-1k", "Publish 1 KiB", PUBLISH_1K, RATE, STREAM),
-        Row("jumbo-backlog", "Read a backlog", BACKLOG, RATE, STREAM),
         Row("jumbo-backlog-1k", "Read 1 KiB", BACKLOG_1K, RATE, STREAM),
     ],
     mtu=JUMBO,
@@ -140,7 +139,7 @@ JSON = Table(
     f"{USUAL} --payload json",
     [
         Row("json-publish", "Publish 1 KiB", PUBLISH_1K, RATE, STREAM, uncompressed=True),
-        Row("json-backlog", "Read 1 KiB", BACKLOG_1K, RATE, STREAM, uncompressed=True),
+        Row("json-backlog", "Read 1 KiB", BACKLOG_1K, RATE, STREAM),
     ],
 )
 
@@ -151,7 +150,7 @@ SHAPES = Table(
     [
         Row("keys-rate", "Keys at full speed", KEYS, change=PARTITIONS),
         Row("keys-disk", "Keys: written to the disk", KEYS, DISK, change=PARTITIONS),
-        Row("ids", "Message ids", "pub", change="--ids=20000000", unchanged=RATE_WITHOUT_IDS),
+        Row("ids", "Message ids", "pub", change="--ids=2000000", unchanged=RATE_WITHOUT_IDS),
     ],
 )
 TABLES = [BROKERS, JUMBO_FRAMES, JSON, SHAPES]
