@@ -3,9 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::JobState::{Delayed, Parked, Retrying, Running, Waiting};
-use quorate::{Client, ErrorCode, Job, JobPage, JobQuery, JobState, Message, RecordAddress};
+use quorate::{
+    Client, ErrorCode, Job, JobPage, JobQuery, JobState, Message, Outcome, RecordAddress,
+};
 use quorate_broker::InitMode;
 use quorate_certs::Role;
+use quorate_protocol::TopicId;
 use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
@@ -163,6 +166,37 @@ async fn old_receipt_without_a_lease_stays_lost() {
         client.settle("none").ack(old).ack(new).await.unwrap().lost,
         [old]
     );
+}
+
+#[quorate_tests::test]
+async fn partly_stored_answers_have_an_unknown_outcome() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let mut group = member(&client, "none").await.unwrap();
+    let valid = next(&mut group).await.into_receipt().unwrap();
+    let missing = TopicId::new(1);
+    let without_topic = format!("r1-{missing}-{missing}-0-0-1-1").parse().unwrap();
+
+    let alone = client.settle("none").ack(without_topic).await;
+    let together = client.settle("none").ack(without_topic).ack(valid).await;
+
+    assert_eq!(alone.unwrap_err().outcome(), Outcome::NotApplied);
+    assert_eq!(together.unwrap_err().outcome(), Outcome::Unknown);
+    assert_eq!(position(&client, "none").await.lag, 0);
+}
+
+#[quorate_tests::test]
+async fn nack_tells_whether_its_member_still_had_the_job() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let mut group = member(&client, "none").await.unwrap();
+    let taken_back = next(&mut group).await;
+
+    client.admin().retry_job("none", &at(0)).await.unwrap();
+    let current = next(&mut group).await;
+
+    assert!(!taken_back.try_nack("late", None));
+    assert!(current.try_nack("busy", None));
 }
 
 #[quorate_tests::test]

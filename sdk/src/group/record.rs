@@ -237,14 +237,21 @@ impl GroupRecord {
     }
 
     /// Like [`Self::nack`]. The reason is stored with the failure.
-    pub fn nack_because(mut self, reason: &str, delay: Option<Duration>) {
+    pub fn nack_because(self, reason: &str, delay: Option<Duration>) {
+        self.try_nack(reason, delay);
+    }
+
+    /// Like [`Self::nack_because`]. Returns false if the record has left its member, which a later
+    /// commit does not report.
+    #[doc(hidden)]
+    pub fn try_nack(mut self, reason: &str, delay: Option<Duration>) -> bool {
         let record = Box::new(self.record.clone());
         let reason = reason.to_owned();
         self.answer(Answer::Retry {
             record,
             delay,
             reason,
-        });
+        })
     }
 
     /// Rejects a record that can never be processed: it is parked and not redelivered.

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
     AnswerDeliveries, AnswerLeases, Bounded, ErrorCode, FailedLoan, HoldMode, LeasesAnswered,
-    Offset, RemoteWorker, SettleLoans, Text, delivery_id, delivery_number,
+    Offset, Outcome, RemoteWorker, SettleLoans, Text, delivery_id, delivery_number,
 };
 
 use crate::client_handle::ClientHandle;
@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::group::dead_letter::{FailedDelivery, stored_reason, without_dead_letter};
 use crate::group::name::group_name;
 use crate::group::queue::receipt::LoanReceipt;
-use crate::group::queue::settle_request::ask_leader;
+use crate::group::queue::settle_request::{ask_leader, error_of_call};
 use crate::reader::Read;
 
 /// Records in one request to a broker.
@@ -173,6 +173,12 @@ impl SettleRecords {
         let parts = divide(&self.answers);
         let requests: Vec<_> = parts.iter().map(|part| self.store(&group, part)).collect();
         let results = run_concurrently(requests).await;
+        let is_refused = |result: &Result<_>| {
+            result
+                .as_ref()
+                .is_err_and(|error| error.outcome() == Outcome::NotApplied)
+        };
+        let may_be_stored = !results.iter().all(is_refused);
 
         let mut unstored = UnstoredAnswers::default();
         for (part, result) in parts.iter().zip(results) {
@@ -183,7 +189,9 @@ impl SettleRecords {
                     .extend(receipts.filter(|receipt| lost.contains(&receipt.record.offset))),
                 Err(error) => {
                     unstored.unknown.extend(receipts);
-                    unstored.error.get_or_insert(error);
+                    unstored
+                        .error
+                        .get_or_insert(error_of_call(error, may_be_stored));
                 }
             }
         }
@@ -212,7 +220,9 @@ impl SettleRecords {
 
         if !dead.is_empty() {
             let copied = run_concurrently(dead).await;
-            lost.extend(&self.ask(group, &copied, true).await?.settled.lost);
+            let parked = self.ask(group, &copied, true).await;
+            let parked = parked.map_err(|error| error_of_call(error, true))?;
+            lost.extend(&parked.settled.lost);
         }
         Ok(lost)
     }

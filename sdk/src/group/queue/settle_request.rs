@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{
     AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Generation, HoldMode,
-    LeasesAnswered, ListTopics, SettleLoans, Text, rpc,
+    LeasesAnswered, ListTopics, Outcome, SettleLoans, Text, rpc,
 };
 
 use crate::connection::{Link, Rejected};
@@ -13,6 +13,8 @@ use crate::error::{Error, Result};
 use crate::routing::leadership::LeaderAttempts;
 use crate::runtime::timers::Timers;
 use crate::topology::PartitionRef;
+
+const HOW_TO_CHECK: &str = "send them again: records that are answered already come back as lost";
 
 /// Asks until a leader has decided. Also returns whether an earlier attempt may have been stored.
 pub(super) async fn ask_leader(
@@ -28,9 +30,20 @@ pub(super) async fn ask_leader(
     answered.unwrap_or_else(|_| {
         let message = format!("no broker has stored the answers within {limit:?}");
         let error = Error::new(ErrorCode::TIMEOUT, message);
-        let check = "send them again: records that are answered already come back as lost";
-        Err(error.with_unknown_outcome("they may be stored", check))
+        Err(error.with_unknown_outcome("they may be stored", HOW_TO_CHECK))
     })
+}
+
+/// The error of one request, as that of the whole call. `may_be_stored`: another request or attempt
+/// of the call may have stored answers, so the call must not report that nothing was changed.
+pub(super) fn error_of_call(error: Error, may_be_stored: bool) -> Error {
+    if may_be_stored && error.outcome() == Outcome::NotApplied {
+        // The help stays, because sending the answers again would not remove the cause.
+        let help = error.help().unwrap_or(HOW_TO_CHECK).to_owned();
+        error.with_unknown_outcome("some of the answers may be stored", &help)
+    } else {
+        error
+    }
 }
 
 async fn ask_until_decided(
@@ -48,7 +61,7 @@ async fn ask_until_decided(
                 attempts.back_off().await;
                 continue;
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(error_of_call(error, may_be_stored)),
         };
         let partition = PartitionRef {
             name: &name,
@@ -75,7 +88,7 @@ async fn ask_until_decided(
                 Rejected::from(Error::new(ErrorCode::NOT_LEADER, why))
             }
             Err(failure) if failure.error.is_retryable() => failure,
-            Err(failure) => return Err(failure.error),
+            Err(failure) => return Err(error_of_call(failure.error, is_repetition)),
         };
         attempts
             .wait(partition, &failure.error, failure.leader)
