@@ -356,6 +356,11 @@ impl JoinedGroups {
                 match joined.poll_next(cx) {
                     Poll::Ready(Some(Ok(record))) => match &mut joined.worker {
                         Some(worker) if worker.lease_time.is_some() => worker.unsent.push(record),
+                        // The member has lost records since it was limited. They keep their slots.
+                        Some(worker) if !worker.has_free_slot(&joined.records) => {
+                            record.requeue();
+                            worker.limit_member(&joined.group, &joined.records);
+                        }
                         _ => {
                             self.last_receipt += 1;
                             joined.send(out, record, self.last_receipt.to_string(), None);

@@ -169,9 +169,13 @@ impl ResumingWorker {
         })
     }
 
+    pub(super) fn has_free_slot(&self, sent: &SentRecords) -> bool {
+        sent.len() < self.slots
+    }
+
     /// The next job with a stored lease, if a slot is free.
     pub(super) fn next_job(&mut self, sent: &SentRecords) -> Option<(GroupRecord, LoanReceipt)> {
-        (sent.len() < self.slots).then(|| self.unsent.pop())?
+        self.has_free_slot(sent).then(|| self.unsent.pop())?
     }
 
     /// Keeps the leases of the sent jobs alive. Returns the receipts of those that were lost since

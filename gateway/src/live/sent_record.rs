@@ -57,15 +57,16 @@ impl SentRecord {
         nack: &Nack,
     ) -> Option<StoredAnswer> {
         let lease = self.lease;
-        let given = self
+        // The member runs on another thread, and can lose the record at any time.
+        let is_given = self
             .into_record()
-            .map(|record| record.nack_because(nack.reason(), nack.delay()));
+            .is_some_and(|record| record.try_nack(nack.reason(), nack.delay()));
 
         let receipt = lease?;
         let request = group.settle().nack(receipt, nack.reason(), nack.delay());
         let stored = sender
             .clone()
-            .store(given.map(|()| group.commit()), Some((receipt, request)));
+            .store(is_given.then(|| group.commit()), Some((receipt, request)));
         // A record whose receipt is lost is delivered again too.
         Some(Box::pin(async { stored.await.map(drop) }))
     }
