@@ -191,7 +191,7 @@ impl SettleRecords {
                     unstored.unknown.extend(receipts);
                     unstored
                         .error
-                        .get_or_insert(error_of_call(error, may_be_stored));
+                        .get_or_insert_with(|| error_of_call(error, may_be_stored));
                 }
             }
         }
