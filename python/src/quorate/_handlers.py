@@ -6,12 +6,14 @@ import asyncio
 import inspect
 import os
 import sys
+import threading
 import traceback
 import types
 from collections.abc import Awaitable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
+from itertools import chain, islice
 from typing import Any, Callable
 
 from quorate import _arguments, _telemetry
@@ -26,9 +28,13 @@ _BACKGROUND_WORK: list[tuple[str, str, Callable[[Any], object]]] = [
     ("multiprocessing.pool", "ApplyResult", lambda work: work.ready() and work.successful()),
     ("multiprocessing.process", "BaseProcess", lambda work: not work.is_alive()),
     ("subprocess", "Popen", lambda work: work.returncode is not None),
-    ("threading", "Thread", lambda work: not work.is_alive()),
+    # A timer, such as a watchdog, is meant to outlive the job.
+    ("threading", "Thread", lambda work: isinstance(work, threading.Timer) or not work.is_alive()),
     ("types", "CoroutineType", lambda work: work.cr_frame is None),
 ]
+# A collection without such work among its first values is data. It may be the program's whole
+# state, and searching that would make each job as slow as the state is large.
+_SAMPLED_VALUES = 100
 
 
 def check(function: object, what: str, *, awaited: bool) -> None:
@@ -56,15 +62,29 @@ def check_result(result: object, what: str) -> None:
     if isinstance(result, map):
         raise TypeError(f"{what} returns a map that has not done its work; pass it to `list`")
 
-    if isinstance(result, dict):
-        result = [*result, *result.values()]
-    parts = result if isinstance(result, (list, tuple, set)) else [result]
+
+def _check_finished(result: object) -> None:
+    """Refuses the result of a handler whose work goes on elsewhere."""
+    if result is None:
+        return
+
+    sampled = set(map(type, _parts(result, _SAMPLED_VALUES)))
     for module, name, has_ended in _BACKGROUND_WORK:
         kind = getattr(sys.modules.get(module), name, ())
-        if any(isinstance(part, kind) and not has_ended(part) for part in parts):
+        if not any(issubclass(one, kind) for one in sampled):
+            continue
+        if any(isinstance(part, kind) and not has_ended(part) for part in _parts(result)):
             raise TypeError(
-                f"{what} returns a {name} that has not done its work; wait for it there"
+                f"the handler returns a {name} that has not done its work; wait for it there"
             )
+
+
+def _parts(result: object, most: int | None = None) -> list[object]:
+    # Handlers in other threads may change the collection. `chain` creates its iterator only while
+    # the list is filled, so that no such change falls between the two.
+    if isinstance(result, dict):
+        return [*islice(chain(result), most), *islice(chain(result.values()), most)]
+    return [*islice(chain(result), most)] if isinstance(result, (list, tuple, set)) else [result]
 
 
 def _generator(what: str) -> TypeError:
@@ -165,6 +185,7 @@ def succeed(record: GroupRecord, result: object) -> None:
 
     try:
         check_result(result, "the handler")
+        _check_finished(result)
     except TypeError as error:
         record.nack(why=error)
         raise
