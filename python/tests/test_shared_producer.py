@@ -42,6 +42,23 @@ def test_flush_of_another_task_hides_no_failure(
     asyncio.run(main())
 
 
+def test_task_that_flushes_for_its_creator_gets_its_failure(topic: str) -> None:
+    async def finish(producer: quorate.Producer) -> None:
+        await producer.flush()
+
+    async def main() -> None:
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            unrelated = asyncio.ensure_future(finish(producer))
+            producer.send("lost", partition=_MISSING).cancel()
+            with pytest.raises(quorate.Error, match="UnknownPartition"):
+                await unrelated
+            with pytest.raises(quorate.Error, match="UnknownPartition"):
+                await asyncio.ensure_future(finish(producer))
+            await asyncio.ensure_future(finish(producer))
+
+    asyncio.run(main())
+
+
 def test_tasks_of_one_batch_each_hear_of_their_own(topic: str) -> None:
     async def main() -> None:
         flushed = asyncio.Event()

@@ -15,28 +15,45 @@ from quorate._library import quick
 F = TypeVar("F", bound=Callable[..., Any])
 
 _numbers = itertools.count(1)
-# A task and its number. Other tasks inherit the value with their context. Without a task, the
-# number was lent, and holds for them too.
-_acting: ContextVar[tuple[weakref.ref[object] | None, int]] = ContextVar("quorate_caller")
+# Limits what a chain of tasks that start each other keeps alive.
+_CREATORS_MAX = 8
 
-# Names the caller of this thread's next calls. No `await` may lie between it and them.
-set_caller: Callable[[int], None] = quick.quorate_set_caller
+
+class Caller:
+    """A task or a thread."""
+
+    __slots__ = ("__weakref__", "number")
+
+    def __init__(self) -> None:
+        self.number = next(_numbers)
+
+
+# A task, its caller, and those of its creators. Other tasks inherit the value with their context.
+# Without a task, the caller was lent, and holds for them too.
+_acting: ContextVar[tuple[weakref.ref[object] | None, Caller, tuple[Caller, ...]]] = ContextVar(
+    "quorate_caller"
+)
+
+
+def set_caller(caller: Caller | None) -> None:
+    """Names the caller of this thread's next calls. No `await` may lie between it and them."""
+    quick.quorate_set_caller(0 if caller is None else caller.number)
 
 
 class _ThreadState(threading.local):
     def __init__(self) -> None:
-        self.caller = next(_numbers)
+        self.caller = Caller()
 
 
 this_thread = _ThreadState()
 
 
-def lend(caller: int) -> None:
+def lend(caller: Caller) -> None:
     """Makes the current context, and the tasks that start from it, act for another caller."""
-    _acting.set((None, caller))
+    _acting.set((None, caller, ()))
 
 
-def current_caller(method: CodeType | None = None) -> int:
+def current_caller(method: CodeType | None = None) -> Caller:
     """A task that runs nothing but `method`, as `wait_for` makes one, acts for its creator."""
     acting = _acting.get(None)
     if acting is not None and acting[0] is None:
@@ -48,16 +65,24 @@ def current_caller(method: CodeType | None = None) -> int:
 
     task = asyncio.current_task(loop)
     running: object = task or loop
+    creators: tuple[Caller, ...] = ()
     if acting is not None:
-        owner, caller = acting
+        owner, caller, creators = acting
         if owner is not None and owner() is running:
             return caller
         if task and method and getattr(task.get_coro(), "cr_code", None) is method:
             return caller
+        creators = (caller, *creators)[:_CREATORS_MAX]
 
-    caller = next(_numbers)
-    _acting.set((weakref.ref(running), caller))
+    caller = Caller()
+    _acting.set((weakref.ref(running), caller, creators))
     return caller
+
+
+def creators_of(caller: Caller) -> tuple[Caller, ...]:
+    """The tasks from which the current caller descends, the nearest first. A thread has none."""
+    acting = _acting.get(None)
+    return acting[2] if acting is not None and acting[1] is caller else ()
 
 
 class _NumberingMethod:

@@ -17,7 +17,7 @@ from quorate import _abi, _arguments, _errors, _handlers, _log, _options
 from quorate._admin import Json, call_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
-from quorate._caller import current_caller, lend, numbering, set_caller
+from quorate._caller import Caller, current_caller, lend, numbering, set_caller
 from quorate._calls import Call, close_in_background
 from quorate._group_record import (
     GroupRecord,
@@ -27,6 +27,7 @@ from quorate._group_record import (
     has_failed_its_record,
     is_failure,
 )
+from quorate._helper_failures import HelperFailures
 from quorate._iterators import AsyncSteps
 from quorate._library import quick
 from quorate._log import logger
@@ -83,6 +84,7 @@ class Group(ClientResource):
         # Batches that the program has dropped without an answer.
         self._dropped: deque[int] = deque()
         self._release_dropped_on_close = False
+        self._helpers = HelperFailures()
 
     def _name(self) -> str:
         return repr(self.name)
@@ -165,7 +167,10 @@ class Group(ClientResource):
         if self._poller is None:
             await self._ensure_open()
             assert self._poller is not None
-        caller = 0 if count is None else current_caller(Group.next.__code__)
+        caller = None if count is None else current_caller(Group.next.__code__)
+        if caller is not None:
+            # With `commit="on_next"`, taking records answers the earlier ones.
+            self._helpers.note_caller(caller)
         if monotonic() >= self._slice.end:
             await self._slice.renew()
         if self._poller.closed:
@@ -364,14 +369,22 @@ class Group(ClientResource):
         Needed only with the option `commit="manual"`, or to be certain. Raises if an
         acknowledgement was lost with its partition or session, also before this call. A loss is
         raised by the next commit of the member, and also by the next commit of each task or thread
-        that has answered a record.
+        that has answered a record. The first commit in a helper that such a task has started raises
+        it too.
         """
         await self._commit(current_caller(Group.commit.__code__))
 
-    async def _commit(self, caller: int) -> None:
+    async def _commit(self, caller: Caller) -> None:
         await self._ensure_open()
-        set_caller(caller)
-        await Call(quick.quorate_consumer_commit, self._check(), -1)
+        handle = self._check()
+
+        with self._helpers.reporting(caller):
+            set_caller(caller)
+            try:
+                await Call(quick.quorate_consumer_commit, handle, -1)
+            except _errors.Error as error:
+                self._helpers.add_for_all(error)
+                raise
 
     @property
     def lag(self) -> int:

@@ -11,8 +11,9 @@ from uuid import UUID
 
 from quorate import _abi, _arguments, _errors, _telemetry
 from quorate._arguments import Duration
-from quorate._caller import current_caller, set_caller
+from quorate._caller import Caller, current_caller, set_caller
 from quorate._calls import Call
+from quorate._helper_failures import HelperFailures
 from quorate._library import quick
 from quorate._records import Record, Texts, decode, decode_one
 
@@ -71,6 +72,7 @@ class BatchOwner(Protocol):
     """What a batch needs from the `Group` that returned it."""
 
     name: str
+    _helpers: HelperFailures
 
     def _drop(self, batch: int) -> None: ...
 
@@ -101,8 +103,8 @@ class PendingBatch:
         self.unanswered = set(range(quick.quorate_batch_len(handle)))
         # Whether a loop keeps the batch after its last answer, to advance it.
         self.is_kept = False
-        # The caller that has begun the latest answer; 0 before the first.
-        self.answerer = 0
+        # The caller that has begun the latest answer.
+        self.answerer: Caller | None = None
         self._last = len(self.unanswered) - 1
         self._texts = Texts()
         self._pointer = ctypes.c_void_p(handle)
@@ -156,9 +158,10 @@ class PendingBatch:
         finally:
             self.note_answer(index)
 
-    def note_answerer(self, caller: int) -> None:
+    def note_answerer(self, caller: Caller) -> None:
         """Precedes an answer. From then on, a lost answer fails the next commit of the caller."""
         self.answerer = caller
+        self.group._helpers.note_caller(caller)
         set_caller(caller)
 
     def note_answer(self, index: int) -> None:
@@ -243,7 +246,7 @@ class GroupRecord(Record):
         batch, index = self._batch, self._index
         if self._is_acking or index not in batch.unanswered or batch.handle is None:
             return self._open().answer(index, _ack_at)
-        if (caller := current_caller()) != batch.answerer:
+        if (caller := current_caller()) is not batch.answerer:
             batch.note_answerer(caller)
         status = _ack_at(batch.handle, index)
         batch.unanswered.discard(index)

@@ -21,9 +21,10 @@ from typing import Callable, Literal, NamedTuple, overload
 from quorate import _abi, _arguments, _errors, _options, _telemetry
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
-from quorate._caller import current_caller, numbering, set_caller
+from quorate._caller import Caller, current_caller, numbering, set_caller
 from quorate._calls import Call, close_in_background
 from quorate._errors import Error, Outcome
+from quorate._helper_failures import HelperFailures
 from quorate._library import quick
 from quorate._log import logger
 from quorate._message import Data, Headers, Id, Message, as_bytes, encode, encode_common
@@ -93,6 +94,7 @@ class Producer(ClientResource):
         # For the close report: all failed messages, and those whose error no call has got.
         self._failed = 0
         self._abandoned = 0
+        self._helpers = HelperFailures()
         # Whether the reports that are being processed have an error.
         self._reports_have_error = False
         self._reports = ctypes.create_string_buffer(_REPORTS_MAX * _REPORT.size)
@@ -174,7 +176,7 @@ class Producer(ClientResource):
 
             if (task := asyncio.current_task(loop)) is not singles.latest_task:
                 singles.latest_task = task
-                singles.callers.append((singles.count, current_caller()))
+                singles.add_caller(singles.count, current_caller())
             if _telemetry.recorder is not None:
                 message, span = _telemetry.recorder.start_send(self.topic, message)
                 singles.spans[singles.count] = span
@@ -282,12 +284,12 @@ class Producer(ClientResource):
         _errors.check(status)
         return out.value
 
-    def _send_taken(self, source: MessageSource, caller: int) -> None:
+    def _send_taken(self, source: MessageSource, caller: Caller) -> None:
         self._check()
         self._enqueue_taken(source, caller)
         self._submit()
 
-    def _enqueue_taken(self, source: MessageSource, caller: int) -> None:
+    def _enqueue_taken(self, source: MessageSource, caller: Caller) -> None:
         assert self._loop is not None
         if (chunk := source.take()) is not None:
             source.batches.append(BulkSend(self._loop, chunk, caller))
@@ -341,7 +343,8 @@ class Producer(ClientResource):
         """Waits until all messages that were sent have a result.
 
         A failure is raised by the next flush of the producer, and also by the next flush of each
-        task or thread whose message it may concern. A cancelled flush does not count.
+        task or thread whose message it may concern. The first flush in a helper that such a task
+        has started raises it too. A cancelled flush does not count.
         """
         self._check()
         caller = current_caller(Producer.flush.__code__)
@@ -353,10 +356,11 @@ class Producer(ClientResource):
         set_caller(caller)
         flushing = Call(quick.quorate_producer_flush, self._handle, -1)
         try:
-            # Before the call is finished, after which a cancellation would lose its failure.
-            for batch in list(self._batches.values()):
-                await asyncio.shield(batch.done)
-            await flushing
+            with self._helpers.reporting(caller):
+                # Before the call is finished, after which a cancellation would lose its failure.
+                for batch in list(self._batches.values()):
+                    await asyncio.shield(batch.done)
+                await flushing
         except Error:
             if not self._closed:
                 self._abandoned = 0
@@ -458,6 +462,11 @@ class Producer(ClientResource):
         text = error.message.encode()
         _errors.check(quick.quorate_producer_add_failure(self._handle, count, status, text))
 
+    def _name_sender(self, batch: SendBatch) -> None:
+        caller = batch.caller_at(batch.accepted)
+        self._helpers.note_caller(caller)
+        set_caller(caller)
+
     def _offer(self) -> int:
         """Passes the first messages of the queue to the library, and returns its status."""
         number, batch = self._queue[0]
@@ -465,7 +474,7 @@ class Producer(ClientResource):
         first = (number << _INDEX_BITS) + batch.accepted
         tags = array("Q", range(first, first + count))
         accepted = ctypes.c_size_t()
-        set_caller(batch.callers[0][1])
+        self._name_sender(batch)
         status: int = quick.quorate_producer_send_batch(
             self._handle, address, count, tags.buffer_info()[0], ctypes.byref(accepted), 0
         )
@@ -487,7 +496,7 @@ class Producer(ClientResource):
                 self._fail(number, 0, errors(error))
 
         assert self._handle is not None
-        set_caller(batch.callers[0][1])
+        self._name_sender(batch)
         try:
             batch.start(self._handle, finish)
         except _errors.BufferFullError:
@@ -496,19 +505,25 @@ class Producer(ClientResource):
             # The batch was never accepted, so it fails no flush if its call raises the refusal.
             if batch.is_detached:
                 self._add_refusal(batch.count, error)
-            self._fail(number, 0, errors(error))
+            self._fail(number, 0, errors(error), fails_flush=batch.is_detached)
         self._queue.popleft()
         return _abi.OK
 
-    def _fail(self, number: int, index: int, results: list[Result]) -> None:
+    def _fail(
+        self, number: int, index: int, results: list[Result], *, fails_flush: bool = True
+    ) -> None:
         """As `_settle`, for results that may have errors."""
         # A close may have overtaken a refusal in the watcher's thread.
         if (batch := self._batches.get(number)) is None:
             return
 
-        failed = [at for at, one in enumerate(results, index) if isinstance(one, Error)]
+        failed = {at: one for at, one in enumerate(results, index) if isinstance(one, Error)}
         self._failed += len(failed)
         self._abandoned += sum(self._closed or not batch.is_awaited(at) for at in failed)
+        if fails_flush:
+            for at, error in failed.items():
+                self._helpers.add(batch.caller_at(at), error)
+
         self._settle(number, index, results)
 
     def _settle(self, number: int, index: int, results: list[Result]) -> None:

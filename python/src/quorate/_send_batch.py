@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import struct
-from collections import deque
+from bisect import bisect_right
 from typing import TYPE_CHECKING, Callable, NamedTuple, Union
 
 from quorate import _abi
+from quorate._caller import Caller
 from quorate._calls import Call
 from quorate._errors import Error
 from quorate._library import quick
@@ -42,12 +43,13 @@ class SendBatch:
     """Messages that were sent together. Their results arrive in any order."""
 
     __slots__ = (
+        "_caller_starts",
+        "_callers",
         "_messages",
         "_packed",
         "_packed_from",
         "accepted",
         "bytes",
-        "callers",
         "done",
         "spans",
         "unsettled",
@@ -61,8 +63,9 @@ class SendBatch:
         self.accepted = 0
         # How many have no result.
         self.unsettled = len(chunk.messages.values)
-        # Where the messages of each caller begin, and its number. The first sent the next message.
-        self.callers: deque[tuple[int, int]] = deque()
+        # The callers in the order of their messages, and the index at which each begins.
+        self._callers: list[Caller] = []
+        self._caller_starts: list[int] = []
         # Set when all have a result.
         self.done: asyncio.Future[None] = loop.create_future()
         # The spans of messages without a result, by their index.
@@ -72,6 +75,15 @@ class SendBatch:
     def count(self) -> int:
         """How many messages were sent together."""
         raise NotImplementedError
+
+    def add_caller(self, start: int, caller: Caller) -> None:
+        """Names the caller of the messages from this index on."""
+        self._callers.append(caller)
+        self._caller_starts.append(start)
+
+    def caller_at(self, index: int) -> Caller:
+        """The caller that has sent a message."""
+        return self._callers[bisect_right(self._caller_starts, index) - 1]
 
     def packed(self) -> tuple[int, int]:
         """The address and the number of the next messages for the library, all of one caller."""
@@ -86,15 +98,14 @@ class SendBatch:
 
         first = self.accepted - self._packed_from
         count = packed.count - first
-        if len(self.callers) > 1:
-            count = min(count, self.callers[1][0] - self.accepted)
+        following = bisect_right(self._caller_starts, self.accepted)
+        if following < len(self._caller_starts):
+            count = min(count, self._caller_starts[following] - self.accepted)
         return packed.address(first), count
 
     def advance(self, count: int) -> bool:
         """Advances past messages that were accepted or refused. Returns whether none are left."""
         self.accepted += count
-        if len(self.callers) > 1 and self.callers[1][0] == self.accepted:
-            self.callers.popleft()
         if self.accepted < len(self._messages.values):
             return False
         # The library has copied them.
@@ -182,9 +193,9 @@ class BulkSend(SendBatch):
 
     __slots__ = ("is_detached", "results")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: int) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: Caller) -> None:
         super().__init__(loop, chunk)
-        self.callers.append((0, caller))
+        self.add_caller(0, caller)
         # Whether the call has ended without returning the results.
         self.is_detached = False
         self.results: list[Result | None] = [None] * len(chunk.messages.values)
@@ -209,7 +220,7 @@ class AtomicSend(BulkSend):
     __slots__ = ("_call", "_expect_end", "_receipts")
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: int, expect_end: int
+        self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: Caller, expect_end: int
     ) -> None:
         super().__init__(loop, chunk, caller)
         self._expect_end = expect_end
