@@ -8,13 +8,20 @@ import { type Handler, Reject, Retry, type RunningJob } from './job.js';
 
 const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
 const ADVICE = 'make it an async function that awaits the end of its work';
+const CALLBACK =
+  `the handler has a second parameter and returns no promise, but gets no callback; ${ADVICE}`;
 
-/** Refuses a handler that would fail each job, or return before its work is done. */
+/** Searching so many values for each job costs less than the job's delivery. */
+const SMALL_COLLECTION_MAX = 1_000;
+/**
+ * Larger collections that had no work in them. One that is returned again is the program's state,
+ * as from `Map.set`, and searching it would make each job as slow as the state is large.
+ */
+const states = new WeakSet<object>();
+
+/** Refuses a handler whose body would not run. */
 export function checkHandler(handler: Handler<RunningJob>): void {
   if (typeof handler !== 'function') throw new TypeError('the handler must be a function');
-  if (handler.length > 1 && !types.isAsyncFunction(handler)) {
-    throw new TypeError(`the handler has a second parameter, but gets no callback; ${ADVICE}`);
-  }
   if (types.isGeneratorFunction(handler)) throw new TypeError(GENERATOR);
 }
 
@@ -23,28 +30,59 @@ export function checkHandler(handler: Handler<RunningJob>): void {
  * Returns an error if the handler has returned work that cannot be awaited.
  */
 export async function callHandler(handler: Handler<RunningJob>, job: RunningJob): Promise<TypeError | undefined> {
-  const returned = await handler(job);
-  const parts = partsOf(returned);
-  const results = parts ? await awaitAll(parts.flat()) : [returned];
+  const returned = handler(job);
+  const parts = partsOf(await returned);
+  const hasPromises = parts.some(isThenable);
 
-  for (const result of results) {
-    if (result instanceof Retry || result instanceof Reject) throw result;
+  for (const result of hasPromises ? await awaitAll(parts) : parts) {
+    if (isAnswer(result)) throw result;
     if (types.isGeneratorObject(result)) return new TypeError(GENERATOR);
 
     const work = unfinishedWork(result);
     if (work) return new TypeError(`the handler has returned ${work}; ${ADVICE}`);
   }
-  return undefined;
+
+  // Only the result tells an optional parameter from a callback.
+  const expectsCallback = handler.length > 1 && !isThenable(returned) && !hasPromises;
+  return expectsCallback ? new TypeError(CALLBACK) : undefined;
 }
 
-/** The values of an array, a set, or a map, and the promises of a plain object. */
-function partsOf(result: unknown): unknown[] | undefined {
-  if (Array.isArray(result) || result instanceof Set || result instanceof Map) return [...(result as { values(): Iterable<unknown> }).values()];
-  if (typeof result === 'object' && result !== null && Object.getPrototypeOf(result) === Object.prototype) {
-    // Its other values, such as a timer in a program's state, are no work of this job.
-    return Object.values(result).filter(types.isPromise);
+/** The values of a collection that decide about the job, or else the result itself. */
+function partsOf(result: unknown): unknown[] {
+  if (typeof result !== 'object' || result === null || states.has(result)) return [];
+
+  if (Array.isArray(result)) return search(result, result.flat(), concernsJob);
+  // The other values of these, such as a process in a program's state, are no work of this job.
+  if (result instanceof Set || result instanceof Map) {
+    return search(result, Array.from<unknown>(result.values()).flat(), isOutcome);
   }
-  return undefined;
+  if (Object.getPrototypeOf(result) === Object.prototype) {
+    return search(result, Object.values(result), types.isPromise);
+  }
+  return [result];
+}
+
+function search(owner: object, values: unknown[], wanted: (value: unknown) => boolean): unknown[] {
+  const found = values.filter(wanted);
+  if (found.length === 0 && values.length > SMALL_COLLECTION_MAX) states.add(owner);
+  return found;
+}
+
+function concernsJob(value: unknown): boolean {
+  return isOutcome(value) || types.isGeneratorObject(value) || unfinishedWork(value) !== undefined;
+}
+
+function isOutcome(value: unknown): boolean {
+  return isThenable(value) || isAnswer(value);
+}
+
+function isAnswer(value: unknown): value is Retry | Reject {
+  return value instanceof Retry || value instanceof Reject;
+}
+
+/** Query builders and promise libraries have their own classes. */
+function isThenable(value: unknown): boolean {
+  return typeof (value as { then?: unknown } | null | undefined)?.then === 'function';
 }
 
 /** Fails only after all have ended, so that no part of a job runs beside its next attempt. */
@@ -62,6 +100,5 @@ function unfinishedWork(result: unknown): string | undefined {
   if (result instanceof Worker && result.threadId >= 0) return 'a running thread';
   // Other streams are no work: some loggers are streams, and return themselves.
   if (result instanceof Stream && result.listenerCount('unpipe') > 0) return 'the destination of an unfinished pipe';
-  if ('hasRef' in result && 'unref' in result) return 'a timer';
   return undefined;
 }

@@ -468,7 +468,6 @@ test('errors name the cause and never the token', async (t) => {
     [() => client.run('g', ['errors'], () => 0, { concurrency: 2 } as never), /use `parallel`/],
     [() => client.run('g', 'errors' as never, () => 0), /an array of strings/],
     [() => client.run('g', ['errors'], function* () { yield; }), /is a generator/],
-    [() => client.run('g', ['errors'], (_, done?: () => void) => done?.()), /gets no callback/],
     [() => client.run('g', ['errors'], () => 0, { handleTimeoutMs: 1 } as never), /use `handle_timeout_ms` in the `settings`/],
     [() => client.publishAtomic('errors', [message], { expectedEnd: 7 } as never), /use `expectEnd`/],
     [() => connect({ servers: gateways } as never), /use `gateways`/],
@@ -633,18 +632,95 @@ test('abort charges no attempt, and typos get a warning', async () => {
 test('unfinished work ends the run, and its job stays', async () => {
   await createTopic('generated');
   await client.publish('generated', { value: 'job' });
-  const handlers: [() => unknown, RegExp][] = [
+  const handlers: [(job: Job) => unknown, RegExp][] = [
     [() => (function* () { yield; })(), /is a generator/],
     [() => execFile('true'), /a running process/],
     [() => new Worker('', { eval: true }), /a running thread/],
     [() => new PassThrough().pipe(new PassThrough()), /an unfinished pipe/],
-    [() => [setTimeout(() => 0)], /a timer/],
+    [() => [execFile('true')], /a running process/],
+    [(_, done?: () => void) => done?.(), /gets no callback/],
   ];
 
   for (const [handler, mistake] of handlers) {
     await assert.rejects(client.run('generated', ['generated'], handler, { settings: { retry_attempts_max: 1 } }), mistake);
   }
   assert.equal((await consume('generated', 1))[0]?.attempt, 1);
+});
+
+/** Runs `count` new jobs. Unlike `consume`, it shows `run` the handler's parameters and result. */
+async function runJobs(name: string, count: number, handler: (job: Job) => unknown): Promise<void> {
+  await createTopic(name, { partitions: 1 });
+  await client.publish(name, numbers(count).map((json) => ({ json })));
+
+  const stop = new AbortController();
+  const stopping = (job: Job): unknown => {
+    if (job.offset === count - 1) stop.abort();
+    return handler(job);
+  };
+  Object.defineProperty(stopping, 'length', { value: handler.length });
+  await client.run(name, [name], stopping, { signal: stop.signal });
+
+  assert.match(await call('GET', `/v1/groups/${name}`), /"lag":0/);
+}
+
+test('handler that has done its work is not refused', async (t) => {
+  const timer = setTimeout(() => 0, 600_000).unref();
+  const child = execFile('cat');
+  t.after(() => child.kill());
+  const handlers: Record<string, (job: Job, extra?: unknown) => unknown> = {
+    'optional-parameter': (_, extra) => Promise.resolve(extra),
+    'optional-with-array': (_, extra) => [Promise.resolve(extra)],
+    'optional-with-thenable': (_, extra) => ({ then: (ok: (value: unknown) => void) => ok(extra) }),
+    'watchdog': () => setImmediate().then(() => timer.refresh()),
+    'array-of-timers': () => [timer],
+    'map-of-timers': (job) => new Map().set(job.offset, timer),
+    'set-of-processes': () => new Set().add(child),
+  };
+
+  for (const [name, handler] of Object.entries(handlers)) {
+    await t.test(name, () => runJobs(name, 2, handler));
+  }
+});
+
+test('returned state is not walked for each job', async (t) => {
+  let looks = 0;
+  const watched = { get then(): number { return looks++; } };
+  const values = [...numbers(5_000), watched];
+  const states = {
+    array: values,
+    set: new Set(values),
+    map: new Map(values.entries()),
+    object: { ...Object.fromEntries(values.entries()), get last(): number { return looks++; } },
+  };
+
+  for (const [kind, state] of Object.entries(states)) {
+    await t.test(kind, async () => {
+      await runJobs(`state-${kind}`, 3, ({ offset }) => {
+        if (offset === 1) looks = 0;
+        return state;
+      });
+      assert.equal(looks, 0);
+    });
+  }
+});
+
+test('promise is awaited anywhere in a returned collection', async () => {
+  const reused = new Map<string, unknown>([['plain', 0]]);
+  const collections: Record<string, (work: unknown) => unknown> = {
+    array: (work) => [...numbers(5_000), [work]],
+    set: (work) => new Set([...numbers(5_000), work]),
+    reused: (work) => reused.set('work', [work]),
+    object: (work) => ({ plain: 0, work }),
+  };
+
+  for (const [kind, collect] of Object.entries(collections)) {
+    const seen: string[] = [];
+    await runJobs(`awaited-${kind}`, 3, ({ offset, attempt }) => {
+      seen.push(`${offset}#${attempt}`);
+      return collect(offset === 1 && attempt === 1 ? Promise.reject(new Retry(1)) : undefined);
+    });
+    assert.deepEqual(seen, ['0#1', '1#1', '1#2', '2#1'], kind);
+  }
 });
 
 test('returned Retry and Reject count as thrown', async () => {
