@@ -644,6 +644,16 @@ quorate_status_t quorate_set_log(void (*function)(int32_t level,
 void quorate_set_warning_fd(int32_t fd);
 
 /**
+ * Logs `text` as a warning of the library, so that it goes where the others go. It is for
+ * bindings, such as quorate.hpp. Does nothing if `text` is NULL or not UTF-8.
+ * It blocks only as the library's other warnings do. Call it from any thread.
+ *
+ * Preconditions:
+ * `text` is NULL or NUL-terminated.
+ */
+void quorate_warn(const char *text);
+
+/**
  * Creates an empty set of options. Free it with `quorate_config_free`. Returns NULL only if 65,536
  * sets are in use.
  * Does not block. Call it from any thread.

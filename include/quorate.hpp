@@ -31,7 +31,8 @@ namespace quorate {
 
 using milliseconds = std::chrono::milliseconds;
 
-// A timeout without a limit. A negative one has expired, like the time until a past deadline.
+// A timeout without a limit. So is -1 ms, as in C, except in `next` and `poll`. Any other negative
+// timeout has expired, like the time until a past deadline.
 inline constexpr milliseconds for_ever = milliseconds::max();
 
 // The id of a message: a UUID in the byte order of its text.
@@ -83,14 +84,14 @@ inline void check(quorate_status_t status) {
 
 inline std::int32_t count(milliseconds timeout) {
   constexpr auto most = milliseconds(0x7fffffff);
-  if (timeout == for_ever) return -1;
+  if (timeout == for_ever || timeout == milliseconds(-1)) return -1;
   if (timeout < milliseconds(0)) return 0;
   return static_cast<std::int32_t>((timeout < most ? timeout : most).count());
 }
 
-// For a close, -1 ms is no limit, as in C: not waiting would lose messages.
-inline std::int32_t count_for_close(milliseconds timeout) {
-  return timeout == milliseconds(-1) ? -1 : count(timeout);
+// Loops pass `next` and `poll` the time until their deadline, which can happen to be -1 ms.
+inline std::int32_t count_for_poll(milliseconds timeout) {
+  return timeout < milliseconds(0) ? 0 : count(timeout);
 }
 
 inline void check_report(const quorate_close_report_t &report) {
@@ -170,16 +171,75 @@ using if_copied = std::enable_if_t<std::is_convertible_v<Text, std::string_view>
                                        !std::is_same_v<std::decay_t<Text>, std::string_view>,
                                    int>;
 
+// Whether an argument is a buffer that the program can fill again: a `char *`, or a named array or
+// object that is not const.
+template <typename Text>
+inline constexpr bool is_buffer =
+    std::is_pointer_v<std::decay_t<Text>>
+        ? std::is_same_v<std::decay_t<Text>, char *>
+        : std::is_lvalue_reference_v<Text> && !std::is_const_v<std::remove_reference_t<Text>>;
+
+// A hash of where a message goes. It is never 0.
+using destination = std::uint64_t;
+
+inline destination mixed(destination to, std::uint64_t part) {
+  // The multiplier of Fibonacci hashing.
+  return ((to ^ (to >> 32)) + 2 * part) * 0x9e3779b97f4a7c15u | 1;
+}
+
+inline destination destination_of(const void *handle, std::string_view topic = {}) {
+  return mixed(std::hash<std::string_view>()(topic), reinterpret_cast<std::uintptr_t>(handle));
+}
+
+// Counts the failures of accepted messages that the program has got. A send after one is a retry.
+inline std::atomic<std::uint32_t> reported_failures{0};
+
+// A text that a message owns. The buffer that it came from may be gone, so nothing compares them.
+class owned_text {
+ public:
+  owned_text(std::string &&text, bool buffer) : bytes(std::move(text)), is_from_buffer(buffer) {}
+
+  bool was_sent(destination to) const {
+    for (const auto &earlier : sent_) {
+      if (earlier.load(std::memory_order_relaxed) == static_cast<std::size_t>(to)) return true;
+    }
+    return false;
+  }
+  void note_sent(destination to) {
+    // Only the last entry is replaced, so that a loop over more destinations is noticed too.
+    std::size_t at = 0;
+    while (at + 1 < sent_.size() && sent_[at].load(std::memory_order_relaxed) != 0) at++;
+    sent_[at].store(static_cast<std::size_t>(to), std::memory_order_relaxed);
+  }
+
+  const std::string bytes;
+  bool is_from_buffer;
+
+ private:
+  // Threads may send one message at once. An entry that they overwrite only delays the warning.
+  std::array<std::atomic<std::size_t>, 4> sent_{};
+};
+
 // Copies of a message share its texts, which so keep their addresses.
-using shared_text = std::shared_ptr<const std::string>;
+using shared_text = std::shared_ptr<owned_text>;
 
 inline shared_text shared(std::string &&text) {
-  return std::make_shared<std::string>(std::move(text));
+  return std::make_shared<owned_text>(std::move(text), false);
 }
 template <typename Text>
 shared_text shared(Text &&text) {
   const std::string_view view = std::forward<Text>(text);
-  return std::make_shared<std::string>(view);
+  return std::make_shared<owned_text>(std::string(view), is_buffer<Text>);
+}
+
+inline void warn_of_reuse() {
+  static std::atomic<bool> has_warned{false};
+  if (has_warned.load(std::memory_order_relaxed) || has_warned.exchange(true)) return;
+
+  quorate_warn(
+      "a quorate::message was sent again with its copy of a buffer, which lacks later changes; "
+      "pass a std::string_view to send what the buffer holds at each send, or a const string if "
+      "the copy is meant");
 }
 
 // What a batch shares with its records and iterators.
@@ -232,7 +292,8 @@ class config {
 };
 
 // A message to publish. It owns the texts that it gets, except for a std::string_view: that costs
-// no copy, and its bytes must live until `send` or `publish` returns.
+// no copy, and its bytes must live until `send` or `publish` returns. A program gets one warning if
+// it sends the copy of a named, mutable buffer to the same place again.
 class message {
  public:
   message() = default;
@@ -250,7 +311,7 @@ class message {
   template <typename Text, detail::if_copied<Text> = 0>
   message &payload(Text &&bytes) {
     payload_ = detail::shared(std::forward<Text>(bytes));
-    return payload(std::string_view(*payload_));
+    return payload(std::string_view(payload_->bytes));
   }
   message &key(std::string_view bytes) {
     raw_.key = bytes.data() == nullptr ? "" : bytes.data();
@@ -260,18 +321,26 @@ class message {
   template <typename Text, detail::if_copied<Text> = 0>
   message &key(Text &&bytes) {
     key_ = detail::shared(std::forward<Text>(bytes));
-    return key(std::string_view(*key_));
+    return key(std::string_view(key_->bytes));
   }
   message &header(const char *name, std::string_view value) {
     // The library refuses a null name.
-    if (name != nullptr) name = header_texts_.emplace_back(detail::shared(name))->c_str();
+    if (name != nullptr) name = header_texts_.emplace_back(detail::shared(name))->bytes.c_str();
     headers_.push_back({name, value.data(), value.size()});
     return *this;
   }
   template <typename Text, detail::if_copied<Text> = 0>
   message &header(const char *name, Text &&value) {
     header_texts_.push_back(detail::shared(std::forward<Text>(value)));
-    return header(name, std::string_view(*header_texts_.back()));
+    return header(name, std::string_view(header_texts_.back()->bytes));
+  }
+  // For a name in a buffer. It is a template so that a null pointer selects the overloads above.
+  template <typename Char, typename Text = std::string_view,
+            std::enable_if_t<std::is_same_v<Char, char>, int> = 0>
+  message &header(Char *name, Text &&value) {
+    header(static_cast<const char *>(name), std::forward<Text>(value));
+    if (name != nullptr) header_texts_.back()->is_from_buffer = true;
+    return *this;
   }
   // Copies a temporary array.
   message &id(const std::uint8_t (&&bytes)[16]) {
@@ -331,6 +400,36 @@ class message {
   }
 
  private:
+  friend class client;
+  friend class producer;
+  friend class spool;
+
+  // Follows a send that has succeeded, so that the retry of a failed one gives no warning.
+  static void note_sent(const message *messages, std::size_t count, detail::destination to) {
+    // All are checked first: no buffer can change between the messages of one call.
+    for (std::size_t i = 0; i < count; i++) {
+      messages[i].visit_copied_buffers(to, [](detail::owned_text &copy, detail::destination at) {
+        if (copy.was_sent(at)) detail::warn_of_reuse();
+      });
+    }
+
+    for (std::size_t i = 0; i < count; i++) {
+      messages[i].visit_copied_buffers(to, std::mem_fn(&detail::owned_text::note_sent));
+    }
+  }
+  template <typename Visitor>
+  void visit_copied_buffers(detail::destination to, Visitor visitor) const {
+    const auto visit = [&](detail::owned_text &copy) {
+      if (!copy.is_from_buffer) return;
+      visitor(copy, detail::mixed(detail::mixed(to, raw_.partition), detail::reported_failures));
+    };
+
+    // A view may have replaced the copy.
+    if (payload_ && raw_.payload == payload_->bytes.data()) visit(*payload_);
+    if (key_ && raw_.key == key_->bytes.data()) visit(*key_);
+    for (const auto &copy : header_texts_) visit(*copy);
+  }
+
   quorate_message_t raw_ = QUORATE_MESSAGE_INIT;
   std::vector<quorate_header_t> headers_;
   std::optional<message_id> id_;
@@ -474,12 +573,14 @@ class batch {
 // Publishes messages to one topic, in order. Thread-safe, apart from closing.
 class producer {
  public:
-  explicit producer(quorate_producer_t *handle) : handle_(handle) {}
+  explicit producer(quorate_producer_t *handle)
+      : producer(handle, detail::destination_of(handle)) {}
 
   // Waits only while the buffers are full.
   void send(const message &message, void *user_data = nullptr, milliseconds timeout = for_ever) {
     const quorate_message_t raw = message.get();
     detail::check(quorate_producer_send(handle_.get(), &raw, user_data, detail::count(timeout)));
+    message::note_sent(&message, 1, destination_);
   }
   // Returns false if the buffers are full.
   bool try_send(const message &message, void *user_data = nullptr) {
@@ -487,6 +588,7 @@ class producer {
     const auto status = quorate_producer_send(handle_.get(), &raw, user_data, 0);
     if (detail::nothing_yet(status)) return false;
     detail::check(status);
+    message::note_sent(&message, 1, destination_);
     return true;
   }
   // Stores the messages next to each other in one partition, or none of them, and returns their
@@ -502,6 +604,7 @@ class producer {
     detail::check(quorate_producer_publish_atomic(get(), raw.data(), raw.size(),
                                                   expect_end.value_or(QUORATE_ANY_END),
                                                   detail::count(timeout), receipts.data()));
+    message::note_sent(messages.data(), messages.size(), destination_);
     return receipts;
   }
   // The partition of messages with this key.
@@ -515,21 +618,28 @@ class producer {
   std::vector<quorate_delivery_t> poll(std::size_t most = 256, milliseconds timeout = {}) {
     std::vector<quorate_delivery_t> reports(most);
     const auto n =
-        quorate_producer_poll(handle_.get(), reports.data(), most, detail::count(timeout));
+        quorate_producer_poll(handle_.get(), reports.data(), most, detail::count_for_poll(timeout));
     if (n < 0 && !detail::nothing_yet(static_cast<quorate_status_t>(n))) {
       throw error(static_cast<quorate_status_t>(n));
     }
+
     reports.resize(n < 0 ? 0 : static_cast<std::size_t>(n));
+    for (const auto &report : reports) {
+      if (report.status < 0) detail::reported_failures++;
+    }
     return reports;
   }
   void flush(milliseconds timeout = for_ever) {
-    detail::check(quorate_producer_flush(handle_.get(), detail::count(timeout)));
+    const auto status = quorate_producer_flush(handle_.get(), detail::count(timeout));
+    if (status < 0) detail::reported_failures++;
+    detail::check(status);
   }
   // Waits for the results of all messages, and closes. The report counts those without a receipt.
   quorate_close_report_t close(milliseconds timeout) {
     quorate_close_report_t report{0, 0};
-    const auto limit = detail::count_for_close(timeout);
+    const auto limit = detail::count(timeout);
     detail::check(quorate_producer_close(handle_.release(), limit, &report));
+    if (report.abandoned > 0) detail::reported_failures++;
     return report;
   }
   // As `close`, but throws if a message has no receipt and no earlier call has reported that.
@@ -539,7 +649,13 @@ class producer {
   quorate_producer_t *get() const noexcept { return handle_.get(); }
 
  private:
+  friend class client;
+
+  producer(quorate_producer_t *handle, detail::destination to)
+      : handle_(handle), destination_(to) {}
+
   std::unique_ptr<quorate_producer_t, detail::close_producer> handle_;
+  detail::destination destination_;
 };
 
 // Reads one topic. Thread-safe.
@@ -552,7 +668,7 @@ class consumer {
   batch next(std::size_t most = 1000, milliseconds timeout = for_ever) {
     quorate_batch_t *raw = nullptr;
     const auto status =
-        quorate_consumer_next(handle_.get(), most, detail::count(timeout), &raw);
+        quorate_consumer_next(handle_.get(), most, detail::count_for_poll(timeout), &raw);
     at_end_ = status == QUORATE_END;
     if (detail::nothing_yet(status)) return batch();
     detail::check(status);
@@ -654,7 +770,7 @@ class group {
   // missing; the next call continues after them.
   group_batch next(std::size_t most = 1, milliseconds timeout = for_ever) {
     return take([&](quorate_batch_t **raw) {
-      return quorate_consumer_next(get(), most, detail::count(timeout), raw);
+      return quorate_consumer_next(get(), most, detail::count_for_poll(timeout), raw);
     });
   }
   // Calls `handler(record)` for each record until `stop` is true, which it notices within 100 ms.
@@ -693,11 +809,11 @@ class group {
     return detail::taken(json);
   }
   void close(milliseconds timeout = for_ever) {
-    detail::check(quorate_consumer_close(handle_.release(), detail::count_for_close(timeout)));
+    detail::check(quorate_consumer_close(handle_.release(), detail::count(timeout)));
   }
   // As `close`, but a named member also releases its partitions.
   void leave(milliseconds timeout = for_ever) {
-    detail::check(quorate_consumer_leave(handle_.release(), detail::count_for_close(timeout)));
+    detail::check(quorate_consumer_leave(handle_.release(), detail::count(timeout)));
   }
   // As `close`, but throws if the last acknowledgements are not confirmed.
   void close_checked(milliseconds timeout = for_ever) { end_checked(false, timeout); }
@@ -709,7 +825,7 @@ class group {
 
  private:
   void end_checked(bool leaves, milliseconds timeout) {
-    const auto limit = detail::count_for_close(timeout);
+    const auto limit = detail::count(timeout);
     detail::check(quorate_consumer_close_checked(handle_.release(), leaves, limit));
   }
   template <typename Call>
@@ -772,14 +888,19 @@ class spool {
   // Writes a message to the disk and returns its number. `timeout` limits the wait for room.
   std::uint64_t send(const message &message, milliseconds timeout = for_ever) {
     const quorate_message_t raw = message.get();
-    return write(&raw, 1, timeout);
+    const auto number = write(&raw, 1, timeout);
+    message::note_sent(&message, 1, detail::destination_of(get()));
+    return number;
   }
   // Writes all messages or none, with one flush, and returns the number of the first.
   std::uint64_t send_all(const std::vector<message> &messages, milliseconds timeout = for_ever) {
     std::vector<quorate_message_t> raw;
     raw.reserve(messages.size());
     for (const auto &one : messages) raw.push_back(one.get());
-    return write(raw.data(), raw.size(), timeout);
+
+    const auto first = write(raw.data(), raw.size(), timeout);
+    message::note_sent(messages.data(), messages.size(), detail::destination_of(get()));
+    return first;
   }
   // How many messages the directory has accepted, which is the number of the next one.
   std::uint64_t accepted() { return write(nullptr, 0, for_ever); }
@@ -830,6 +951,7 @@ class client {
     quorate_delivery_t receipt{};
     detail::check(
         quorate_publish(handle_.get(), topic, &raw, detail::count(timeout), &receipt));
+    message::note_sent(&message, 1, detail::destination_of(get(), topic));
     return receipt;
   }
   quorate::producer producer(const char *topic) { return open_producer(topic, nullptr); }
@@ -907,7 +1029,7 @@ class client {
   // Waits for the results of all messages, and closes. The report counts those without a receipt.
   quorate_close_report_t close(milliseconds timeout) {
     quorate_close_report_t report{0, 0};
-    const auto limit = detail::count_for_close(timeout);
+    const auto limit = detail::count(timeout);
     detail::check(quorate_close(handle_.release(), limit, &report));
     return report;
   }
@@ -924,7 +1046,7 @@ class client {
   quorate::producer open_producer(const char *topic, const quorate_config_t *options) {
     quorate_producer_t *raw = nullptr;
     detail::check(quorate_producer_open(handle_.get(), topic, options, &raw));
-    return quorate::producer(raw);
+    return quorate::producer(raw, detail::destination_of(get(), topic));
   }
   quorate::consumer open_consumer(const char *topic, const quorate_config_t *options) {
     quorate_consumer_t *raw = nullptr;

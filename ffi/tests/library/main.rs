@@ -8,6 +8,7 @@
 mod broker;
 #[expect(dead_code, reason = "only the target `tools` links statically")]
 mod compilers;
+mod cpp_habits;
 mod examples;
 mod failover;
 mod header;
