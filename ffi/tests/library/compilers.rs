@@ -1,5 +1,7 @@
 //! The C and C++ compilers of this machine, and what they can build. Only `cc` is required.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -42,6 +44,25 @@ pub(crate) fn compilers() -> Vec<&'static Compiler> {
     let all = [&CC, &CXX, &CLANG, &CLANGXX].into_iter();
     all.filter(|compiler| compiler.works("the headers under a compiler"))
         .collect()
+}
+
+/// The path of a program, or of a page with programs. `tests/last-release` names its own tree.
+pub(crate) fn program_file(path: &str) -> PathBuf {
+    tree_named_by("QRT_PROGRAMS_TREE").join(path)
+}
+
+fn tree_named_by(variable: &str) -> PathBuf {
+    std::env::var_os(variable).map_or_else(|| support::workspace().to_path_buf(), PathBuf::from)
+}
+
+/// Adds a program to the list by which `tests/last-release` knows that none was left out.
+fn list_as_built(file: &Path) {
+    if let Some(path) = std::env::var_os("QRT_BUILT_LIST") {
+        // One write, because several tests append at the same time.
+        let line = format!("{}\n", file.display());
+        let mut list = File::options().append(true).open(path).unwrap();
+        list.write_all(line.as_bytes()).unwrap();
+    }
 }
 
 impl Compiler {
@@ -112,7 +133,7 @@ impl Compiler {
             .arg(format!("-std={standard}"))
             .args(WARNINGS)
             .arg("-I")
-            .arg(support::workspace().join("include"));
+            .arg(tree_named_by("QRT_HEADERS_TREE").join("include"));
         command
     }
 
@@ -138,6 +159,8 @@ impl Compiler {
         command.arg("-L").arg(library).arg("-lquorate");
         command.arg(format!("-Wl,-rpath,{}", library.display()));
         run(&mut command);
+
+        list_as_built(file);
         program
     }
 }

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use crate::broker::TestBroker;
-use crate::compilers::CC;
+use crate::compilers::{CC, program_file};
 use crate::support;
 use crate::support::run;
 
 pub(crate) fn example(name: &str, dir: &tempfile::TempDir) -> PathBuf {
-    let file = support::workspace().join("ffi/examples").join(name);
+    let file = program_file("ffi/examples").join(name);
     CC.build(&file, &[], dir.path())
 }
 
@@ -123,7 +123,7 @@ fn cost_prints_its_measurement() {
 
 /// Builds the first C program of a page.
 fn first_program(page: &str, dir: &tempfile::TempDir) -> PathBuf {
-    let text = std::fs::read_to_string(support::workspace().join(page)).unwrap();
+    let text = std::fs::read_to_string(program_file(page)).unwrap();
     let (_, program) = text.split_once("```c\n").unwrap();
     let (program, _) = program.split_once("```").unwrap();
     let file = dir.path().join("first.c");
@@ -149,7 +149,7 @@ fn program_of_the_readme_publishes() {
 #[quorate_tests::test]
 fn fragments_of_the_manual_compile() {
     let dir = support::scratch();
-    let manual = std::fs::read_to_string(support::workspace().join("docs/guides/c.md")).unwrap();
+    let manual = std::fs::read_to_string(program_file("docs/guides/c.md")).unwrap();
     let blocks = manual.split("```c\n").skip(2);
     let code: String = blocks
         .map(|rest| rest.split_once("```").unwrap().0)

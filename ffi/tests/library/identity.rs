@@ -10,7 +10,7 @@ use quorate_broker::{Broker, InitMode};
 use quorate_tests::SingleBroker;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 
-use crate::compilers::CC;
+use crate::compilers::{CC, program_file};
 use crate::support;
 use crate::support::{require, run};
 
@@ -73,7 +73,7 @@ fn c_and_python_get_the_principal_of_each_kind_of_name() {
 
     let ca_key = KeyPair::from_pem(&read(&made.dir.join("client-ca.key"))).unwrap();
     let issuer = Issuer::from_ca_cert_pem(&read(&made.client_ca), ca_key).unwrap();
-    let source = support::workspace().join("ffi/tests/library/programs/create.c");
+    let source = program_file("ffi/tests/library/programs/create.c");
     let program = CC.build(&source, &[], dir.path());
     let has_python = require("identity rules in Python", "python3");
     for kind in ["cn", "dns", "uri"] {

@@ -7,14 +7,12 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
-use crate::compilers::{CC, CXX};
+use crate::compilers::{CC, CXX, program_file};
 use crate::support;
 use crate::support::run;
 
 fn source(file: &str) -> PathBuf {
-    support::workspace()
-        .join("ffi/tests/library/programs")
-        .join(file)
+    program_file("ffi/tests/library/programs").join(file)
 }
 
 fn program(name: &str, options: &[&str], dir: &TempDir) -> PathBuf {

@@ -62,20 +62,23 @@ fn build() {
     run(cargo.args(["--profile", profile]));
 }
 
-/// Builds the library with this test's profile, once.
+/// Builds the library with this test's profile, once, unless `QRT_LIBRARY` names one.
 pub(crate) fn library() -> &'static Library {
     static BUILT: OnceLock<Library> = OnceLock::new();
     BUILT.get_or_init(|| {
-        build();
-        let built = built();
+        let file = match std::env::var_os("QRT_LIBRARY") {
+            Some(named) => PathBuf::from(named),
+            None => {
+                build();
+                built().join("libquorate.so")
+            }
+        };
+
         let dir = scratch();
         let shared = dir.path().join("shared");
         std::fs::create_dir(&shared).unwrap();
         // Links the library, so that a later build does not change it while a test is running.
-        link(
-            &built.join("libquorate.so"),
-            &shared.join("libquorate.so.0"),
-        );
+        link(&file, &shared.join("libquorate.so.0"));
         std::os::unix::fs::symlink("libquorate.so.0", shared.join("libquorate.so")).unwrap();
         Library { shared, _dir: dir }
     })
