@@ -2,11 +2,25 @@
 # Packs the package, installs it outside the checkout, and runs the tests there against real
 # brokers.
 #
-#   node/test.sh [NODE]...
+#   node/test.sh [--tests-of TREE] [--skip PATTERN]... [NODE]...
+#
+# --tests-of  compile and run the tests of this source tree, with the package of this checkout
+# --skip      leave out the tests whose names match this regular expression; needs Node 22
 #
 # NODE is a program that runs the tests; default: node. QUORATE_BIN names the program `quorate`;
 # default: target/debug/quorate, or that of CARGO_TARGET_DIR.
 set -euo pipefail
+other_tree=
+options=(--test-reporter=spec)
+while [ $# -gt 0 ]; do
+  case $1 in
+    --tests-of) other_tree=$(realpath "$2") ;;
+    --skip) options+=("--test-skip-pattern=$2") ;;
+    *) break ;;
+  esac
+  shift 2
+done
+
 cd "$(dirname "$0")/.."
 QUORATE_BIN=$(realpath -m "${QUORATE_BIN:-${CARGO_TARGET_DIR:-target}/debug/quorate}")
 export QUORATE_BIN
@@ -27,7 +41,18 @@ fi
 ./build.sh
 modules=$PWD/node_modules
 npm pack --silent --ignore-scripts --pack-destination "$work" >/dev/null
-cp build/{cluster,client.test,opentelemetry.test}.js ../docs/guides/javascript.md "$work"
+
+compiled=build
+if [ -n "$other_tree" ]; then
+  # Beside this package.json, the name `quorate` resolves to the declarations of this checkout.
+  mkdir "$work/other"
+  cp -R package.json dist "$other_tree"/node/{test,tsconfig.json} "$work/other"
+  ln -s "$modules" "$work/other/node_modules"
+  "$modules/.bin/tsc" -p "$work/other/test"
+  compiled=$work/other/build
+fi
+
+cp "$compiled"/{cluster,client.test,opentelemetry.test}.js "${other_tree:-..}/docs/guides/javascript.md" "$work"
 cd "$work"
 echo '{"type":"module"}' >package.json
 npm install --silent --offline ./quorate-*.tgz
@@ -39,7 +64,7 @@ echo "import { Client } from 'quorate'; export const ping: Promise<void> = new C
 # run_tests NODE FILE
 run_tests() {
   set -m
-  timeout --foreground 600 "$1" --test-reporter=spec "$2" &
+  timeout --foreground 600 "$1" "${options[@]}" "$2" &
   tests=$!
   set +m
   wait "$tests"

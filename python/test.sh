@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Installs a wheel into an empty environment and runs the tests against a real broker.
 #
-#   python/test.sh [--library FILE] [--broker FILE] [PYTEST OPTIONS]
+#   python/test.sh [--library FILE] [--broker FILE] [--tests-of TREE] [PYTEST OPTIONS]
 #
-# --library  the library to pack; default: target/debug/libquorate.so
-# --broker   the program `quorate`, which is packed too; default: target/debug/quorate
+# --library   the library to pack; default: target/debug/libquorate.so
+# --broker    the program `quorate`, which is packed too; default: target/debug/quorate
+# --tests-of  run the tests of this source tree, with the package of this checkout
 #
 # PYTHON names the interpreter, 3.10 or newer, which needs pip 22.3 or newer. CARGO_TARGET_DIR moves
 # the defaults.
@@ -12,10 +13,12 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 target=$(cd "$here/.." && realpath -m "${CARGO_TARGET_DIR:-target}")
 library=$target/debug/libquorate.so broker=$target/debug/quorate
+suite=$here
 while [ $# -gt 0 ]; do
   case $1 in
     --library) library=$(realpath "$2") ;;
     --broker) broker=$(realpath "$2") ;;
+    --tests-of) suite=$(realpath "$2")/python ;;
     *) break ;;
   esac
   shift 2
@@ -38,13 +41,13 @@ python=$work/venv/bin/python
 pip_install() {
   "${PYTHON:-python3}" -m pip --python "$python" install --quiet --disable-pip-version-check --no-compile "$@"
 }
-pip_install -r "$here/requirements-test.txt"
+pip_install -r "$suite/requirements-test.txt"
 PYTHON=$python "$here/build.sh" --library "$library" --command "$broker" --out "$work/wheel" >/dev/null
 pip_install --no-deps --no-index "$work"/wheel/*.whl
 
 # The tests mostly wait for brokers, so there are more processes than cores.
 set -m
-QUORATE_BIN=$broker "$python" -m pytest --rootdir "$here" -c "$here/pyproject.toml" -n 4 "$@" "$here/tests" >"$work/log" 2>&1 &
+QUORATE_BIN=$broker "$python" -m pytest --rootdir "$suite" -c "$suite/pyproject.toml" -n 4 "$@" "$suite/tests" >"$work/log" 2>&1 &
 tests=$!
 set +m
 result=0
