@@ -1,0 +1,1 @@
+"""Checks that what worked in the last release still works."""
