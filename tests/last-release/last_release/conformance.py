@@ -18,15 +18,23 @@ from last_release.versions import Version
 CLIENTS = ("work", "sub", "pub", "asyncio", "node", "c", "cpp")
 # The suite itself is these clients, so they exist only in the release's version.
 GATEWAY_CLIENTS = ("http", "websocket")
+ORDERS = ("none", "key", "partition")
 
 
 def _filters(suite: Path) -> dict[str, str]:
     """The text that selects each scenario. Those of outages mostly wait without a broker."""
     filters = {}
-    for file in [*suite.glob("scenarios/*.json"), suite / "spool.json", suite / "programs.json"]:
-        for scenario in json.loads(file.read_text()):
+    for file in suite.glob("scenarios/*.json"):
+        for number, scenario in enumerate(json.loads(file.read_text())):
+            # The orders take turns, which saves CPU time.
+            orders = scenario.get("orders", ORDERS)
             name = f"{file.stem}/{scenario['name']}"
-            filters[name] = name if file.parent == suite else f"{name}/"
+            filters[name] = f"{name}/{orders[number % len(orders)]}"
+
+    for kind in "spool", "programs":
+        for scenario in json.loads((suite / f"{kind}.json").read_text()):
+            name = f"{kind}/{scenario['name']}"
+            filters[name] = name
     return filters
 
 

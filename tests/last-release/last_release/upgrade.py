@@ -3,7 +3,7 @@
 from contextlib import ExitStack
 from pathlib import Path
 
-from last_release.checks import expect, expect_equal
+from last_release.checks import expect, expect_equal, wait_for
 from last_release.cluster import Cluster
 from last_release.live_queues import LiveQueues
 from last_release.resting_queue import RestingQueue
@@ -58,9 +58,8 @@ class Upgrade:
         print(f"checking the phase `{phase}`, at feature level {self._level}", flush=True)
         cluster = self._cluster
         expect_equal("the feature level", cluster.level(), self._level)
-        running = [broker["version"] for broker in cluster.call("GET", "cluster")["brokers"]]
         numbers = [cluster.run(version, "--version").split()[1] for version in installed]
-        expect_equal("the versions of the brokers", running, numbers)
+        wait_for(f"brokers of the versions {numbers}", lambda: self._running_versions() == numbers)
 
         self._resting.append(RestingQueue(cluster, installed[0], f"resting-{phase}"))
         for queue in self._resting:
@@ -73,6 +72,9 @@ class Upgrade:
 
         self._live.expect_progress()
         cluster.expect_intact()
+
+    def _running_versions(self) -> list[str]:
+        return [broker["version"] for broker in self._cluster.call("GET", "cluster")["brokers"]]
 
 
 def run(old: Version, new: Version, work: Path) -> None:
