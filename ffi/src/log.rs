@@ -23,7 +23,7 @@ use crate::abi::{
     quorate_status_t,
 };
 use crate::failure::Failure;
-use crate::{boundary, log_limit};
+use crate::{boundary, log_limit, standard_error};
 
 /// The variable with the level for stderr: `off`, `error`, `warn`, `info`, `debug` or `trace`.
 const VARIABLE: &str = "QUORATE_LOG";
@@ -168,6 +168,7 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
     match &output.sink {
         Sink::Warnings => write_warning(metadata, &text),
         Sink::Nowhere => {}
+        Sink::Stderr if !standard_error::is_inheritable() => {}
         Sink::Stderr => {
             let level = metadata.level();
             let target = metadata.target();
@@ -197,7 +198,9 @@ fn write_warning(metadata: &Metadata<'_>, text: &str) {
         return;
     }
 
-    if let Some(note) = log_limit::admit(metadata.name()) {
+    if standard_error::is_intact()
+        && let Some(note) = log_limit::admit(metadata.name())
+    {
         // If stderr is closed or full, there is nowhere else to report that.
         try_write(std::io::stderr().as_fd(), &(line + &note));
     }

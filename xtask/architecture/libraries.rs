@@ -85,6 +85,7 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             "sdk/src/contexts/",
             "sdk/src/spool/directory.rs",
             "ffi/src/fork.rs",
+            "ffi/src/standard_error.rs",
             "copy/src/store/",
             "bench/src/",
             "gateway/src/access/",
@@ -98,6 +99,7 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             // A slice belongs to a thread, not to a broker, and reads the clock of its runtime.
             "broker/src/metrics/time_slice.rs",
             "sdk/src/runtime/clock.rs",
+            "sdk/src/runtime/log_relay/queue.rs",
             "ffi/src/log_limit.rs",
             "gateway/src/clock.rs",
             "copy/src/clock.rs",
@@ -146,6 +148,7 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             "ffi/src/threads.rs",
             "copy/src/task.rs",
             "sdk/src/runtime/threads.rs",
+            "sdk/src/runtime/log_relay/queue.rs",
             "sdk/src/spool/directory.rs",
             "cli/src/server/gateway/",
             "cli/src/server/thread_limit.rs",
@@ -165,6 +168,7 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             "cli/src/output/mod.rs",
             "cli/src/logging/mod.rs",
             "ffi/src/log.rs",
+            "ffi/src/standard_error.rs",
         ],
     ),
 ];

@@ -13,6 +13,7 @@ const SOURCES: &[&str] = &[
     "failure.rs",
     "boundary.rs",
     "log.rs",
+    "warning.rs",
     "settings.rs",
     "client.rs",
     "call.rs",

@@ -14,4 +14,5 @@ mod failover;
 mod header;
 mod identity;
 mod programs;
+mod standard_error;
 mod support;

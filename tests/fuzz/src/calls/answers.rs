@@ -12,6 +12,7 @@ use library::status::{
     QUORATE_E_INTERNAL, QUORATE_E_WOULD_BLOCK, quorate_status_name, quorate_status_retryable,
     quorate_strerror,
 };
+use library::warning::quorate_warn;
 
 use crate::Call;
 use crate::given::Given;
@@ -76,4 +77,12 @@ fn log(given: &mut Given<'_>) {
     is_ok(unsafe { quorate_set_log(function, std::ptr::null_mut(), level) });
     // SAFETY: stderr stays open.
     unsafe { quorate_set_warning_fd(if level == 1 { 2 } else { -1 }) };
+
+    let text = match level {
+        1 => std::ptr::null(),
+        2 => c"\xff".as_ptr(),
+        _ => c"two\nlines".as_ptr(),
+    };
+    // SAFETY: the text is NULL or a literal.
+    unsafe { quorate_warn(text) };
 }
