@@ -46,9 +46,9 @@ LOG_INFO = 3
 LOG_DEBUG = 4
 LOG_TRACE = 5
 VERSION_MAJOR = 0
-VERSION_MINOR = 7
+VERSION_MINOR = 8
 VERSION_PATCH = 0
-VERSION_NUMBER = 700
+VERSION_NUMBER = 800
 ABI_VERSION = 0
 OK = 0
 END = 1
@@ -425,4 +425,5 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_topic_describe": (c_int32, [c_void_p, c_char_p, c_int32, POINTER(c_void_p)]),
     "quorate_topic_list": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_version": (c_char_p, []),
+    "quorate_warn": (None, [c_char_p]),
 }

@@ -44,6 +44,7 @@ fn futures_of_admin_are_send() {
         is_send(Admin::delete_producer_names(any(), any(), any()));
         is_send(Admin::drop_aside(any(), any(), any()));
         is_send(Admin::effects_of_finish(any(), any(), any()));
+        is_send(Admin::effects_of_record_deletion(any(), any(), any()));
         is_send(Admin::end_access_trial(any(), any()));
         is_send(Admin::finish_job(any(), any(), any()));
         is_send(Admin::gateway_tokens(any(), any()));
@@ -58,11 +59,13 @@ fn futures_of_admin_are_send() {
         is_send(Admin::list_aside_page(any(), any(), any(), any(), any()));
         is_send(Admin::partial_group(any(), any()));
         is_send(Admin::partial_groups(any()));
+        is_send(Admin::pause_group(any(), any(), any()));
         is_send(Admin::producer_names(any(), any(), any()));
         is_send(Admin::quotas(any()));
         is_send(Admin::redrive_group(any(), any(), any()));
         is_send(Admin::remove_quota(any(), any()));
         is_send(Admin::request(any(), any(), any()));
+        is_send(Admin::resume_group(any(), any()));
         is_send(Admin::retry_job(any(), any(), any()));
         is_send(Admin::revocations(any()));
         is_send(Admin::test_access(any(), any(), any(), any()));
