@@ -161,6 +161,7 @@ async fn delay_beyond_the_retention_time_is_refused() {
     text(&home, "topic create jobs --retention-time 1h");
 
     text(&home, "pub jobs x --delay 59m");
+    text(&home, "pub jobs x --delay 1h");
     assert_refused(&home, "pub jobs x --delay 61m", "retention time of 3600s");
 
     // The gateway keeps its producer, which must follow the change.

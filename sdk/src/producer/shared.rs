@@ -31,9 +31,6 @@ use crate::topology::{PartitionRef, Topology};
 const PARTITIONS_MAX: usize = 1_024;
 /// After this many bytes `send` yields, so that the tasks that send batches can run.
 const YIELD_AFTER_BYTES: usize = 64 << 10;
-/// How long before the end of its retention a message must be due. Without it, a delay equal to the
-/// retention time would pass, because a moment of it is over when it is checked.
-const DELIVERY_MARGIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -90,7 +87,8 @@ impl Shared {
             return Ok(());
         };
         let retention = Duration::from_millis(topic.settings.retention_time_ms);
-        let now_us = self.context.core.clock.wall_micros_coarse();
+        // The coarse clock is late, so a delay that equals the retention time would seem longer.
+        let now_us = self.context.core.clock.wall_micros();
         let delay = Duration::from_micros(due_us.saturating_sub(now_us));
         if is_kept_until_due(delay, retention) {
             return Ok(());
@@ -434,7 +432,7 @@ pub(super) fn push_error(refused: PushError) -> Error {
 
 /// A retention time of zero means no limit.
 fn is_kept_until_due(delay: Duration, retention: Duration) -> bool {
-    retention.is_zero() || delay.is_zero() || delay + DELIVERY_MARGIN <= retention
+    retention.is_zero() || delay <= retention
 }
 
 #[cfg(test)]
@@ -442,11 +440,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delay_must_end_a_second_before_the_retention() {
+    fn delay_may_equal_the_retention_time() {
         let ms = Duration::from_millis;
-        assert!(is_kept_until_due(ms(4_000), ms(5_000)));
-        assert!(!is_kept_until_due(ms(4_001), ms(5_000)));
-        assert!(is_kept_until_due(ms(4_001), Duration::ZERO));
+        assert!(is_kept_until_due(ms(5_000), ms(5_000)));
+        assert!(!is_kept_until_due(ms(5_001), ms(5_000)));
+        assert!(is_kept_until_due(ms(5_001), Duration::ZERO));
         assert!(is_kept_until_due(Duration::ZERO, ms(1)));
     }
 }
