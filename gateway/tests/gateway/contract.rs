@@ -139,7 +139,10 @@ fn object(schema: &Value, members: &Map<String, Value>) -> Result<(), String> {
         let described = match schema["properties"].get(name) {
             Some(property) => validate(property, value),
             None => match &schema["additionalProperties"] {
-                Value::Bool(false) => Err("it is not described".to_owned()),
+                // `true` is for the fields of later versions; those of this one are described.
+                Value::Bool(_) if schema.get("properties").is_some() => {
+                    Err("it is not described".to_owned())
+                }
                 Value::Object(_) => validate(&schema["additionalProperties"], value),
                 _ => Ok(()),
             },
@@ -147,6 +150,34 @@ fn object(schema: &Value, members: &Map<String, Value>) -> Result<(), String> {
         described.map_err(|problem| format!("`{name}`: {problem}"))?;
     }
     Ok(())
+}
+
+/// Panics if an object in this part of the document, or in one that it refers to, is closed.
+fn assert_open(part: &Value) {
+    if let Some(reference) = part["$ref"].as_str() {
+        assert_open(
+            document()
+                .pointer(reference.trim_start_matches('#'))
+                .unwrap(),
+        );
+    }
+    if part.get("properties").is_some() {
+        assert_eq!(part["additionalProperties"], true, "{part}");
+    }
+
+    match part {
+        Value::Array(items) => items.iter().for_each(assert_open),
+        Value::Object(members) => members.values().for_each(assert_open),
+        _ => {}
+    }
+}
+
+#[quorate_tests::test]
+fn responses_allow_the_fields_of_later_versions() {
+    for (method, path) in operations() {
+        assert_open(&document()["paths"][path][method]["responses"]);
+    }
+    assert_open(&document()["components"]["schemas"]["SocketMessage"]);
 }
 
 #[quorate_tests::test]

@@ -184,7 +184,10 @@ impl Simplifier<'_> {
             return self.simplify(definition);
         };
         let definition = self.simplify(definition);
-        self.components.insert((*component).to_owned(), definition);
+        // A component that requests use too must allow what responses may have.
+        if self.generator.contract().is_serialize() || !self.components.contains_key(*component) {
+            self.components.insert((*component).to_owned(), definition);
+        }
         json!({"$ref": format!("#/components/schemas/{component}")})
     }
 
@@ -244,8 +247,11 @@ impl Simplifier<'_> {
             *property = self.simplify(property.take());
             describe_default(property);
         }
-        // The tests that validate responses then notice a field that is not described.
-        schema.insert("additionalProperties".to_owned(), false.into());
+
+        // A later version may add fields to a response. OpenAPI Generator takes a missing keyword
+        // as `false`.
+        let is_response = self.generator.contract().is_serialize();
+        schema.insert("additionalProperties".to_owned(), is_response.into());
     }
 }
 

@@ -76,9 +76,15 @@ pub(super) fn components(mut schemas: Schemas) -> Map<String, Value> {
         "description": "A message from the client, sent as one text message.",
         "oneOf": kinds(&REQUESTS, &fields(&request), &Map::new()),
     });
+
+    // With fields that a later version adds, a message can fit more than one kind.
+    let mut messages = kinds(&MESSAGES, &fields(&replies), &fields(&events));
+    for kind in &mut messages {
+        kind["additionalProperties"] = true.into();
+    }
     let message = json!({
         "description": "A message from the gateway, sent as one text message.",
-        "oneOf": kinds(&MESSAGES, &fields(&replies), &fields(&events)),
+        "anyOf": messages,
     });
     components.insert("SocketRequest".to_owned(), request);
     components.insert("SocketMessage".to_owned(), message);
