@@ -28,6 +28,7 @@ mod filter;
 mod greeting;
 mod group_admin;
 mod group_answers;
+mod group_defaults;
 mod group_limits;
 mod group_moves;
 mod group_settings;

@@ -118,7 +118,7 @@ impl GroupOptions {
         OptionKey::new(
             "retry_attempts_max",
             "0",
-            "failed attempts after which a record is parked; 0: no limit",
+            "failed attempts after which a record is parked; 0: no limit; 16 for a group that is created with `dead_letter`",
         ),
         OptionKey::new(
             "retry_backoff_ms",

@@ -14,7 +14,7 @@ use quorate_protocol::{
 };
 
 use crate::auth::{AccessRules, Principal};
-use crate::metadata::ConsumerGroup;
+use crate::metadata::{ConsumerGroup, GroupDefaults};
 
 /// A member's principal, and the topics and settings that it joined with.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,6 +22,7 @@ pub(crate) struct MemberProfile {
     pub(crate) principal: Principal,
     pub(crate) topics: TopicPatterns,
     pub(in crate::consumer_groups) named: Vec<GroupSetting>,
+    pub(in crate::consumer_groups) defaults: GroupDefaults,
 }
 
 impl MemberProfile {
@@ -79,7 +80,6 @@ impl MemberProfile {
         let disclosure = topics().try_for_each(|topic| {
             self.check_author(rules, group, "dead_letter", Permission::Read, topic)
         });
-        let defaults = GroupSettings::default();
         let inherited = |setting: GroupSetting| {
             let name = setting.name.as_str();
             let value = setting.value.as_str();
@@ -93,7 +93,7 @@ impl MemberProfile {
                 _ => Ok(()),
             };
             let is_expected =
-                defaults.get(name).as_deref() == Some(value) || self.has_named(group, name);
+                self.defaults.includes(&setting, &group.settings) || self.has_named(group, name);
             (effect.is_err() || !is_expected).then(|| InheritedSetting {
                 ignored_because: Text::clipped(&effect.err().unwrap_or_default()),
                 setting,
@@ -259,6 +259,7 @@ mod tests {
             principal: Principal::named(name, &domain).unwrap(),
             topics: TopicPatterns::new([topic].into_iter()).unwrap(),
             named: texts(named),
+            defaults: GroupDefaults::LimitedWithDeadLetter,
         }
     }
 

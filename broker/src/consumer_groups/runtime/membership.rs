@@ -16,7 +16,7 @@ use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::events::{JoinRefusal, Joining, QueueEvent, StreamNumber};
-use crate::metadata::ConsumerGroup;
+use crate::metadata::{ConsumerGroup, GroupDefaults};
 use crate::partition::Partition;
 use crate::partition::cursors::CURSORS_MAX;
 use crate::quotas::Throttle;
@@ -69,8 +69,9 @@ impl ConsumerGroups {
             .map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
 
         let metadata = &self.shared.parts.metadata;
+        let defaults = GroupDefaults::of_client(client.knows_deliveries);
         let group = metadata
-            .consumer_group(params.group.as_str(), &join.settings, principal)
+            .find_or_create_group(params.group.as_str(), &join.settings, principal, defaults)
             .await?;
         if group.settings.order != GroupOrder::Partition {
             self.refuse_compacted(&topics)?;
@@ -81,6 +82,7 @@ impl ConsumerGroups {
             principal: principal.clone(),
             topics: topics.clone(),
             named: join.settings.to_vec(),
+            defaults,
         };
         let profile = self.shared.member_history.lock().add(group.id, profile);
         let joining = Box::new(Joining {

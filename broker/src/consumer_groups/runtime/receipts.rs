@@ -15,6 +15,7 @@ use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::events::{DeadLetterWriter, ReceiptAnswers, UnusedAnswers};
+use crate::metadata::GroupDefaults;
 use crate::partition::cursors::GroupCursor;
 
 /// Maximum duration of a receipt lease.
@@ -77,6 +78,7 @@ impl ConsumerGroups {
             topics: TopicPatterns::new([topic].into_iter())
                 .expect("the name of a topic is a pattern"),
             named: Vec::new(),
+            defaults: GroupDefaults::LimitedWithDeadLetter,
         };
         let withholds = || {
             caller

@@ -11,6 +11,7 @@ use quorate_protocol::{
 };
 
 use crate::auth::Principal;
+use crate::metadata::consumer_groups::defaults::GroupDefaults;
 use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::consumer_groups::state::{
     ConsumerGroup, GroupCommand, LastUses, unknown_group,
@@ -75,12 +76,25 @@ impl Metadata {
         expected: &[GroupSetting],
         by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
+        let defaults = GroupDefaults::LimitedWithDeadLetter;
+        self.find_or_create_group(name, expected, by, defaults)
+            .await
+    }
+
+    /// [`Self::consumer_group`] for a client of any version.
+    pub(crate) async fn find_or_create_group(
+        &self,
+        name: &str,
+        expected: &[GroupSetting],
+        by: &Principal,
+        defaults: GroupDefaults,
+    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
         self.require_feature_level(GROUPS_LEVEL).await?;
         check_name(name)?;
-        let mut settings = GroupSettings::default();
-        settings
-            .apply(expected)
+        let settings = defaults
+            .with(expected)
             .map_err(|error| MetadataError::invalid(error.to_string()))?;
+
         let known = self.topology().consumer_group(name).cloned();
         let group = match known {
             Some(group) => group,
@@ -130,10 +144,22 @@ impl Metadata {
         wanted: &SetGroup,
         by: &Principal,
     ) -> Result<GroupSet, MetadataError> {
+        let defaults = GroupDefaults::LimitedWithDeadLetter;
+        self.create_or_alter_group(wanted, by, defaults).await
+    }
+
+    /// [`Self::set_consumer_group`] for a client of any version.
+    pub(crate) async fn create_or_alter_group(
+        &self,
+        wanted: &SetGroup,
+        by: &Principal,
+        defaults: GroupDefaults,
+    ) -> Result<GroupSet, MetadataError> {
         let name = wanted.name.as_str();
         let before = self.topology().consumer_group(name).cloned();
         let after = if wanted.create {
-            self.consumer_group(name, &wanted.settings, by).await?
+            self.find_or_create_group(name, &wanted.settings, by, defaults)
+                .await?
         } else {
             self.alter_consumer_group(name, &wanted.settings, by)
                 .await?

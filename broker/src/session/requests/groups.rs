@@ -8,16 +8,16 @@ use std::sync::Arc;
 use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
     Access, AnswerDeliveries, AnswerLeases, AsideList, Body, Bounded, ChangeGroup, ChangeJob,
-    CountRemovedJobs, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode, GroupChangeKind,
-    GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet, GroupSettings,
-    GroupStatuses, GroupSurvey, GroupWork, HoldMode, JobChanged, JobDetails, JobList,
-    LeasesAnswered, ListAside, ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled,
-    MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup, SettleLoans,
-    SurveyGroup, TaggedReply, Text, TopicName,
+    CountRemovedJobs, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode, FEATURE_DELIVERIES,
+    GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
+    GroupSettings, GroupStatuses, GroupSurvey, GroupWork, HoldMode, JobChanged, JobDetails,
+    JobList, LeasesAnswered, ListAside, ListGroupMembers, ListGroups, ListJobs, ListParked,
+    LoansSettled, MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup,
+    SettleLoans, SurveyGroup, TaggedReply, Text, TopicName,
 };
 
 use crate::consumer_groups::{ConsumerGroups, JobAction, Viewer};
-use crate::metadata::ConsumerGroup;
+use crate::metadata::{ConsumerGroup, GroupDefaults};
 use crate::session::connection::Session;
 use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
@@ -338,9 +338,11 @@ pub(super) async fn check_set(session: &Session, wanted: &SetGroup) -> Result<()
 pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<GroupSet, Refusal> {
     let (session, request) = (running.session, running.number);
     check_set(session, wanted).await?;
+
+    let defaults = GroupDefaults::of_client(session.has_feature(FEATURE_DELIVERIES));
     let set = running
         .metadata
-        .set_consumer_group(wanted, session.identity())
+        .create_or_alter_group(wanted, session.identity(), defaults)
         .await?;
     if set.changed {
         let group = wanted.name.as_str();

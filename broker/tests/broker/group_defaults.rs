@@ -1,0 +1,115 @@
+//! The limit of attempts of a new group, for each way to create one and each version of a client.
+
+use quorate::Client;
+use quorate_protocol::{
+    Bounded, GroupJoin, GroupJoined, GroupParams, GroupSet, GroupSetting, MemberId, Op,
+    ProducerEpoch, SetGroup, StreamType, Text, TopicId,
+};
+
+use crate::sdk::connect;
+use crate::world::{Site, broker_and_client};
+
+const LIMIT: &str = "retry_attempts_max";
+const DEAD_LETTER: (&str, &str) = ("dead_letter", "failed");
+
+type NamedSettings = &'static [(&'static str, &'static str)];
+
+/// What the creator names, the limit that follows, and the limit for a client before version 0.7.
+const ROWS: [(NamedSettings, &str, &str); 6] = [
+    (&[], "0", "16"),
+    (&[("dead_letter", "")], "0", "16"),
+    (&[(LIMIT, "0")], "0", "0"),
+    (&[DEAD_LETTER], "16", "16"),
+    (&[(LIMIT, "0"), DEAD_LETTER], "0", "0"),
+    (&[DEAD_LETTER, (LIMIT, "3")], "3", "3"),
+];
+
+async fn limit_of(client: &Client, group: &str) -> String {
+    client.admin().group(group).await.unwrap().settings[LIMIT].clone()
+}
+
+#[quorate_tests::test]
+async fn new_group_has_a_limit_only_with_dead_letters() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    client.admin().create_topic("jobs").await.unwrap();
+
+    for (row, (named, limit, _)) in ROWS.into_iter().enumerate() {
+        let created = format!("created-{row}");
+        let joined = format!("joined-{row}");
+        let mut creating = client.admin().create_group(&created);
+        let mut joining = client.group(&joined).topics(["jobs"]);
+        for (name, value) in named {
+            creating = creating.set(name, value);
+            joining = joining.set(&format!("group.{name}"), value);
+        }
+        creating.await.unwrap();
+        let member = joining.await.unwrap();
+
+        assert!(member.inherited().is_empty(), "{named:?}");
+        assert_eq!(limit_of(&client, &created).await, limit, "{named:?}");
+        assert_eq!(limit_of(&client, &joined).await, limit, "{named:?}");
+    }
+}
+
+#[quorate_tests::test]
+async fn new_group_of_a_client_before_0_7_has_16_attempts() {
+    let site = Site::new();
+    let (broker, mut old_client) = broker_and_client(&site).await;
+    let client = connect(&site, broker.client_address()).await;
+    old_client.create_topic("jobs").await;
+
+    for (row, (named, _, limit)) in ROWS.into_iter().enumerate() {
+        let settings = Bounded::clipped(named.iter().map(|(name, value)| GroupSetting {
+            name: Text::clipped(name),
+            value: Text::clipped(value),
+        }));
+
+        let created = format!("created-{row}");
+        let request = SetGroup {
+            name: Text::clipped(&created),
+            settings: settings.clone(),
+            create: true,
+        };
+        old_client.ask::<GroupSet>(Op::SET_GROUP, &request).await;
+
+        let joined = format!("joined-{row}");
+        let params = GroupParams {
+            group: Text::clipped(&joined),
+            member: MemberId::new(u128::MAX - 1),
+            epoch: ProducerEpoch::new(0),
+            session_ms: 10_000,
+            stays: false,
+        };
+        let opening = old_client.open(StreamType::GROUP, TopicId::new(0), &params);
+        let mut member = opening.await;
+        let topics = Bounded::clipped([Text::clipped("jobs")]);
+        member.send(&GroupJoin { topics, settings }).await;
+        member.skip_to::<GroupJoined>().await;
+
+        assert_eq!(limit_of(&client, &created).await, limit, "{named:?}");
+        assert_eq!(limit_of(&client, &joined).await, limit, "{named:?}");
+    }
+}
+
+#[quorate_tests::test]
+async fn existing_and_restored_groups_get_no_limit() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    let admin = client.admin();
+    admin.create_group("mail").await.unwrap();
+
+    for request in [admin.alter_group("mail"), admin.create_group("mail")] {
+        request.set("dead_letter", "failed").await.unwrap();
+        assert_eq!(limit_of(&client, "mail").await, "0");
+    }
+
+    // Backups and mirrors copy a group in this way.
+    let copies = client.copies();
+    let saved = copies.groups().await.unwrap().remove(0);
+    admin.delete_group("mail").await.unwrap();
+    copies.restore_group(&saved, false).await.unwrap();
+    assert_eq!(limit_of(&client, "mail").await, "0");
+}
