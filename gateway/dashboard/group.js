@@ -50,7 +50,7 @@ export class Group extends PolledView {
         <section>
           <h2>Settings</h2>
           <dl class="settings">${Object.entries(group.settings).map(([name, value]) => html`
-            <div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
+            <div><dt>${name}</dt><dd>${name === "retry_attempts_max" && value === "0" ? "no limit" : value}</dd></div>`)}</dl>
         </section>`}
       ${group && dialog && html`<${dialog} group=${group} close=${close} />`}`;
   }

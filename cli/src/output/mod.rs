@@ -1,9 +1,11 @@
 //! All output of commands: results on standard output, everything else on standard error.
 
+pub(crate) mod attempts;
 pub(crate) mod check;
 pub(crate) mod copy_notes;
 pub(crate) mod delay_notes;
 pub(crate) mod encoding;
+pub(crate) mod group_settings;
 pub(crate) mod record_line;
 pub(crate) mod spool_notes;
 
@@ -20,6 +22,7 @@ use tokio::io::{Interest, Ready};
 use tokio::net::unix::pipe;
 
 use crate::failure::{Exit, Failure};
+use crate::output::attempts::{ATTEMPTS, shown};
 
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -163,6 +166,17 @@ impl Output {
                 settings.join(", ")
             ));
         }
+
+        // The default depends on the version that has created the group.
+        let settings = group.settings();
+        if !settings.dead_letter.is_empty() {
+            let limit = settings.retry_attempts_max.to_string();
+            self.note(format_args!(
+                "group {} has {ATTEMPTS}: {}",
+                group.name(),
+                shown(ATTEMPTS, &limit)
+            ));
+        }
     }
 
     /// Prints a problem that does not stop the command.
@@ -232,10 +246,22 @@ impl Output {
         if !Self::can_ask() {
             return Ok(true);
         }
-        let failed = |error| Failure::system("cannot ask for confirmation", &error);
-        write!(io::stderr().lock(), "{question} [y/N] ").map_err(failed)?;
+        Self::prompt(format_args!("{question} [y/N] "))?;
+        Self::read_confirmation()
+    }
+
+    /// Writes a question, without ending the line.
+    pub(crate) fn prompt(text: impl fmt::Display) -> Result<(), Failure> {
+        write!(io::stderr().lock(), "{text}")
+            .map_err(|error| Failure::system("cannot ask for confirmation", &error))
+    }
+
+    /// Reads a line, and returns whether it says yes.
+    pub(crate) fn read_confirmation() -> Result<bool, Failure> {
         let mut answer = String::new();
-        io::stdin().read_line(&mut answer).map_err(failed)?;
+        io::stdin()
+            .read_line(&mut answer)
+            .map_err(|error| Failure::system("cannot read the confirmation", &error))?;
         Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
     }
 

@@ -205,6 +205,40 @@ fn weaker_settings_warn_and_a_script_goes_on() {
 }
 
 #[quorate_tests::test]
+fn new_groups_name_their_limit_and_keep_it_in_an_export() {
+    let (first, second) = (Home::new(), Home::new());
+    let _clusters = [cluster(&first, "1"), cluster(&second, "1")];
+    let file = "group = [{ name = 'plain' }, { name = 'billing', dead_letter = 'failed' }, \
+                { name = 'mail', dead_letter = 'failed', retry_attempts_max = 0 }]";
+
+    let said = apply(&first, file, "", 0).stderr;
+    apply(&first, file, "--check", 0);
+    apply(&second, &export(&first), "--yes", 0);
+
+    for (group, limit) in [
+        ("plain", "no limit"),
+        ("billing", "16"),
+        ("mail", "no limit"),
+    ] {
+        let note = format!("group {group} created with retry_attempts_max: {limit}\n");
+        assert!(said.contains(&note), "{said}");
+        for command in ["create", "describe"] {
+            let shown = run(&second, &format!("group {command} {group}"), 0).stdout;
+            assert!(
+                shown.contains(&format!("retry_attempts_max {limit}\n")),
+                "{shown}"
+            );
+        }
+    }
+    let described = first.json(&["group", "describe", "plain"]);
+    assert_eq!(described["settings"]["retry_attempts_max"], "0");
+
+    run(&first, "pub orders x", 0);
+    let said = run(&first, "sub orders --group billing --count 1", 0).stderr;
+    assert!(said.contains("has retry_attempts_max: 16\n"), "{said}");
+}
+
+#[quorate_tests::test]
 fn terminal_is_asked_before_a_weaker_setting() {
     /// Runs a command at a terminal, into which its first argument is typed.
     const AT_TERMINAL: &str = "import os, subprocess, sys
@@ -220,6 +254,8 @@ sys.exit(subprocess.call(sys.argv[2:], stdin=terminal, stderr=terminal))";
         ("leader", None, "y\n", 0),
         ("none", Some("--yes"), "n\n", 0),
         ("quorum", None, "n\n", 0),
+        // A script with a terminal gives no answer.
+        ("leader", None, "", 0),
     ] {
         let file = format!("{}ack = '{ack}'", topics(1));
         std::fs::write(home.path("file.toml"), &file).unwrap();

@@ -11,13 +11,24 @@ use crate::error::Result;
 use crate::group::group_name;
 
 impl Admin {
+    /// Checks that the connected brokers can add topics to a group. Listing the groups connects to
+    /// all that are up. Does not wait.
+    ///
+    /// # Errors
+    /// One of them is older than version 0.7.
+    #[doc(hidden)]
+    pub fn check_group_topics(&self) -> Result<()> {
+        match self.handle.core.pool.link_without_deliveries() {
+            Some(link) => Err(earlier_version(&link, "cannot add a topic to a group")),
+            None => Ok(()),
+        }
+    }
+
     /// Returns whether a position was missing. After an error, some may have been added.
     pub(super) async fn add_group_topic(&self, name: &str, topic: &str) -> Result<bool> {
         let scope = self.survey_of(group_name(name)?, Some(topic), true).await?;
         let survey = self.survey(&scope).await?;
-        if let Some(link) = survey.links.iter().find(|link| !link.knows_deliveries) {
-            return Err(earlier_version(link, "cannot add a topic to a group"));
-        }
+        self.check_group_topics()?;
         // With a position in only some partitions, the group would look complete in a list.
         if let Some(missing) = survey.missing() {
             return Err(missing);

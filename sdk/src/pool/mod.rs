@@ -396,6 +396,12 @@ impl Pool {
         renewing.next().cloned()
     }
 
+    /// A connection to a broker before version 0.7.
+    pub(crate) fn link_without_deliveries(&self) -> Option<Arc<Link>> {
+        let links = self.links.lock();
+        links.usable().find(|link| !link.knows_deliveries).cloned()
+    }
+
     /// When this client's certificate is valid, since the Unix epoch.
     pub(crate) async fn certificate_validity(&self) -> Result<RangeInclusive<Duration>> {
         self.dialer.certificate_validity().await

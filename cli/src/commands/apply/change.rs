@@ -1,6 +1,6 @@
 //! One difference between a file and a cluster, with the requests that check and remove it.
 
-use quorate::{Admin, AlterTopic, Client, ConfigureGroup, CreateTopic, ErrorCode};
+use quorate::{Admin, AlterTopic, Client, ConfigureGroup, ConfiguredGroup, CreateTopic, ErrorCode};
 use quorate_copy::definitions::{SettingTexts, differences};
 use quorate_protocol::GroupSettings;
 
@@ -144,7 +144,8 @@ impl DefinitionChange {
         Ok(())
     }
 
-    pub(super) async fn make(&self, client: &Client) -> Result<(), Failure> {
+    /// Returns the group, if this change creates one.
+    pub(super) async fn make(&self, client: &Client) -> Result<Option<ConfiguredGroup>, Failure> {
         let admin = client.admin();
         match self.wanted.kind {
             DefinitionKind::Topic if self.before.is_none() => {
@@ -160,12 +161,15 @@ impl DefinitionChange {
                 }
             }
             DefinitionKind::Topic => drop(self.alteration(&admin).await?),
-            DefinitionKind::Group => drop(self.configuration(&admin).await?),
+            DefinitionKind::Group => {
+                let group = self.configuration(&admin).await?;
+                return Ok(self.before.is_none().then_some(group));
+            }
             DefinitionKind::PrincipalQuota | DefinitionKind::TopicQuota => {
                 quotas::set(&admin, &self.wanted).await?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// What remains to be changed in a new topic that turns out to exist.

@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use indicatif::ProgressBar;
-use quorate::Client;
+use quorate::{Client, ConfiguredGroup};
 
 use crate::commands::acl::ChangeMode;
 use crate::commands::apply::change::DefinitionChange;
@@ -18,6 +18,7 @@ pub(super) struct PlanExecution<'a> {
     pub(super) status: ProgressBar,
     /// The changes that the cluster has confirmed.
     pub(super) applied: usize,
+    pub(super) new_groups: Vec<ConfiguredGroup>,
 }
 
 impl<'a> PlanExecution<'a> {
@@ -66,7 +67,10 @@ impl<'a> PlanExecution<'a> {
                 return first_failure.map_or(Ok(()), Err);
             };
             match result {
-                Ok(()) => self.applied += 1,
+                Ok(new_group) => {
+                    self.applied += 1;
+                    self.new_groups.extend(new_group);
+                }
                 Err(failure) => {
                     first_failure.get_or_insert_with(|| failure.about(&change.wanted));
                 }

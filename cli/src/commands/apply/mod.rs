@@ -1,6 +1,7 @@
 //! `quorate apply FILE`: creates and changes the topics, groups, quotas and access rules of a file.
 
 mod change;
+mod consent;
 mod definition;
 mod execution;
 pub(super) mod file;
@@ -15,7 +16,6 @@ mod weakening;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::ErrorCode;
 use quorate_protocol::quantity::counted;
 
 use crate::client::settings::{ConnectionOptions, Settings};
@@ -26,7 +26,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::Output;
+use crate::output::{Output, group_settings};
 use crate::process::runtime;
 
 /// Arguments of `apply`.
@@ -88,6 +88,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             plan: &plan,
             status: output.status(),
             applied: 0,
+            new_groups: Vec::new(),
         };
         let result = apply(&mut execution, arguments, &settings, output).await;
         if output.is_json() {
@@ -127,7 +128,7 @@ async fn apply(
         return Ok(Exit::Done);
     }
     if !arguments.yes {
-        ask_for_consent(plan, !weaker.is_empty(), output)?;
+        consent::ask(plan, !weaker.is_empty(), output).await?;
     }
 
     let mode = ChangeMode {
@@ -138,6 +139,9 @@ async fn apply(
         .with_client(async |client| Box::pin(execution.run(client, mode)).await)
         .await;
     execution.status.finish_and_clear();
+    for group in &execution.new_groups {
+        group_settings::note_limit(group, output);
+    }
 
     if let Err(failure) = result {
         output.failure(&failure);
@@ -159,30 +163,4 @@ async fn apply(
         mode.note_to(output);
     }
     Ok(Exit::Done)
-}
-
-/// Without a terminal, side effects are refused, because a pipeline runs unattended. Weaker
-/// settings pass there, because they destroy nothing yet.
-fn ask_for_consent(plan: &ApplyPlan, weakens: bool, output: &Output) -> Result<(), Failure> {
-    let risky = plan.changes.iter().filter(|change| change.needs_consent());
-    let lines: Vec<_> = risky
-        .map(|change| format!("  {}: {}", change.wanted, change.effects.join("; ")))
-        .collect();
-
-    let message = if lines.is_empty() {
-        if !weakens || output.confirm("Apply the file?")? {
-            return Ok(());
-        }
-        "nothing was changed, because the weaker settings are not confirmed".to_owned()
-    } else {
-        let effects = lines.join("\n");
-        if Output::can_ask() && output.confirm(&format!("{effects}\nApply the file?"))? {
-            return Ok(());
-        }
-        format!("nothing was changed, because these effects are not confirmed:\n{effects}")
-    };
-    Err(
-        Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Failed, message)
-            .with_help("--yes confirms them"),
-    )
 }

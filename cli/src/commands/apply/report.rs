@@ -9,7 +9,7 @@ use crate::commands::apply::change::DefinitionChange;
 use crate::commands::apply::definition::readable;
 use crate::commands::apply::plan::ApplyPlan;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, attempts};
 
 #[derive(Serialize)]
 struct ApplyOutput<'a> {
@@ -68,7 +68,9 @@ pub(super) fn print_text(plan: &ApplyPlan, output: &Output) -> Result<(), Failur
             change.action, change.kind, change.name
         ))?;
         for SettingOutput { name, from, to } in change.settings {
-            match from {
+            let shown = |value: toml::Value| attempts::shown(name, &value.to_string()).to_owned();
+            let to = shown(to);
+            match from.map(shown) {
                 Some(from) => output.line(format_args!("  {name}: {from} -> {to}"))?,
                 None => output.line(format_args!("  {name}: {to}"))?,
             }

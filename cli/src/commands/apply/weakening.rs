@@ -7,6 +7,7 @@ use quorate::AccessRule;
 use crate::commands::acl::RuleLine;
 use crate::commands::apply::definition::{DefinitionKind, NO_LIMIT, readable};
 use crate::commands::apply::plan::ApplyPlan;
+use crate::output::attempts::shown;
 
 const SETTING_HELP: &str = "if that is not intended, put the previous value into the file";
 const RULE_HELP: &str = "the rules of a file replace all others, so add those that must stay";
@@ -20,10 +21,12 @@ pub(super) fn warnings(plan: &ApplyPlan) -> Vec<(String, &'static str)> {
             if let Some(old) = change.before.as_ref().and_then(|before| before.get(name))
                 && let Some(consequence) = consequence(wanted.kind, name, old, new)
             {
-                let old = readable(wanted.kind, name, old);
+                let old = readable(wanted.kind, name, old).to_string();
                 let new = readable(wanted.kind, name, new);
-                let message =
-                    format!("{wanted}: {name} goes from {old} to {new}, so {consequence}");
+                let message = format!(
+                    "{wanted}: {name} goes from {} to {new}, so {consequence}",
+                    shown(name, &old)
+                );
                 warnings.push((message, SETTING_HELP));
             }
         }

@@ -34,7 +34,13 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     let admin = client.admin();
     let is_administrator = own_principal(client).await?.role() == Role::Admin;
     let mut definitions = present::topics(client).await?;
-    let listed = groups(&admin, is_administrator, output).await?;
+
+    let mut listed = groups(&admin, is_administrator, output).await?;
+    // The file must be one that these brokers, and the command of their version, accept.
+    if admin.check_group_topics().is_err() {
+        listed.iter_mut().for_each(|group| group.topics.clear());
+    }
+
     let groups =
         stream::iter(&listed).map(|group| present::group(&admin, &group.name, &group.topics));
     let groups: Vec<_> = groups.buffered(present::REQUESTS_MAX).try_collect().await?;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::Output;
+use crate::output::{Output, group_settings};
 use crate::process::runtime;
 
 /// Arguments of `group create` and `group set`.
@@ -139,8 +139,6 @@ fn show(change: &GroupAction, group: &ConfiguredGroup, output: &Output) -> Resul
         change.unchanged
     };
     output.line(format_args!("group {} {result}", group.name))?;
-    for (name, value) in &group.settings {
-        output.line(format_args!("  {name:<18} {value}"))?;
-    }
+    group_settings::print(&group.settings, output)?;
     Ok(Exit::Done)
 }

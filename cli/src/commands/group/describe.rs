@@ -9,7 +9,7 @@ use crate::commands::group::incomplete::report;
 use crate::commands::group::status;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::{Output, encoding};
+use crate::output::{Output, encoding, group_settings};
 use crate::process::runtime;
 
 /// Arguments of `group describe`.
@@ -48,9 +48,7 @@ fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
     for line in status::lines(group.paused.as_ref(), group.dead_letters.as_ref()) {
         output.line(format_args!("  {line}"))?;
     }
-    for (name, value) in &group.settings {
-        output.line(format_args!("  {name:<18} {value}"))?;
-    }
+    group_settings::print(&group.settings, output)?;
 
     let mut names = BTreeMap::new();
     for details in &group.members {
