@@ -25,7 +25,7 @@ use crate::tools::torture::handlings::HandledCounts;
 use crate::tools::torture::http::gateways::Gateways;
 use crate::tools::torture::http::subscribers::{EVENT_SUBSCRIBER, SOCKET_SUBSCRIBER};
 use crate::tools::torture::http::{publishers, subscribers};
-use crate::tools::torture::jobs::TestQueues;
+use crate::tools::torture::jobs::{TestQueues, remove_known_faults};
 use crate::tools::torture::members::{MEMBERS, TestGroup};
 use crate::tools::torture::other_version::{OTHER_SUBSCRIBER, OtherVersion, VersionPart};
 use crate::tools::torture::planned::{PlannedStep, PlannedWork, any_broker};
@@ -274,6 +274,13 @@ impl<'a> RoundRunner<'a> {
         clients.producers.finish().await?;
         if let Some(queues) = clients.queues {
             self.job_verdicts = queues.check().await?;
+        }
+        // With `--broker-program`, the other version is the one under test.
+        if self.other.is_some() && self.gateways.may_be_before_0_7() {
+            for fault in remove_known_faults(&mut self.job_verdicts) {
+                let text = format!("known fault of versions before 0.7: {fault}");
+                self.steps.step("known_fault", &text)?;
+            }
         }
 
         self.wait_until_complete(topic).await?;

@@ -111,8 +111,9 @@ impl Gateways {
         self.other_paths = None;
     }
 
-    pub(crate) const fn has_other_version(&self) -> bool {
-        self.other_paths.is_some()
+    /// Whether a broker before version 0.7 may run. That version has added the pause.
+    pub(crate) fn may_be_before_0_7(&self) -> bool {
+        !self.has_route("/v1/groups/{name}/pause")
     }
 
     /// Whether all gateways have this path of the OpenAPI document.

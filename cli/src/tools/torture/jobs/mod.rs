@@ -32,6 +32,7 @@ use crate::tools::torture::jobs::socket_worker::JoinMode;
 use crate::tools::torture::jobs::take_worker::TakeMode;
 use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, delete, retry, wait_for_group};
 
+const TAKE_WORKER: &str = "take_worker";
 const PARTITIONS: u32 = 3;
 /// Workers of each kind, so that a job can go to another one.
 const WORKERS: usize = 2;
@@ -112,7 +113,7 @@ impl TestQueues {
         }
 
         for (kind, mode) in [
-            ("take_worker", TakeMode::Polling),
+            (TAKE_WORKER, TakeMode::Polling),
             ("event_stream_worker", TakeMode::EventStream),
         ] {
             let group = self.add_group(kind).await?;
@@ -236,5 +237,37 @@ impl TestQueues {
                 group.calls.note_wait(published, run.started);
             }
         }
+    }
+}
+
+/// Removes the violations that brokers before version 0.7 are known for, and returns them: a change
+/// of the leader can give one job to two callers of `take`.
+pub(super) fn remove_known_faults(verdicts: &mut [(&str, JobVerdict)]) -> Vec<String> {
+    let mut known = Vec::new();
+    for (_, verdict) in verdicts.iter_mut().filter(|(kind, _)| *kind == TAKE_WORKER) {
+        // The ack of one caller ends the lease of the other.
+        let is_double = |text: &mut String| text.starts_with("G2 ") || text.starts_with("G11 ");
+        known.extend(verdict.violations.extract_if(.., is_double));
+    }
+    known
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_double_job_of_take_is_a_known_fault() {
+        let mut verdicts = [TAKE_WORKER, "quic_worker"].map(|kind| {
+            let mut verdict = JobVerdict::default();
+            verdict.violations = vec!["G1 lost".to_owned(), "G2 double".to_owned()];
+            (kind, verdict)
+        });
+
+        assert_eq!(remove_known_faults(&mut verdicts), ["G2 double"]);
+        assert_eq!(
+            verdicts.map(|(_, verdict)| verdict.violations.len()),
+            [1, 2]
+        );
     }
 }

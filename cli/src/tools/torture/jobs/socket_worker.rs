@@ -69,12 +69,11 @@ impl SocketWorker {
             let request = json!({
                 "type": "join", "group": name, "topics": [topic], "max": SLOTS, "resume": resume,
             });
-            // Only another version may lack leases.
-            let may_lack = gateways.has_other_version();
+            let may_lack_leases = gateways.may_be_before_0_7();
             match socket.request(&request, refuse).await {
                 Ok(ack) if ack.get("lease_ms").is_some() => return Ok(JobHold::Resumable),
                 Ok(ack) => return Err(AttemptError::unexpected(ack)),
-                Err(error) if may_lack && error.text.contains("unknown field") => {}
+                Err(error) if may_lack_leases && error.text.contains("unknown field") => {}
                 Err(error) => return Err(error),
             }
             self.running.give_up_all();

@@ -126,7 +126,7 @@ impl JobTaker<'_> {
         let path = format!("/v1/groups/{name}/take?topics={topic}&max={SLOTS}&hold_ms={HOLD_MS}");
 
         // Up to version 0.6, the jobs of a stream end with its gateway.
-        let hold = if client.gateways.has_other_version() {
+        let hold = if client.gateways.may_be_before_0_7() {
             JobHold::Connection
         } else {
             JobHold::Lease {
