@@ -18,6 +18,7 @@ use crate::message::Message;
 use crate::position::Start;
 use crate::producer::Publish;
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::random::random_id;
 use crate::runtime::timers::Timers;
 
@@ -124,7 +125,7 @@ impl IntoFuture for OpenRequester {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.open())
+        Box::pin(on_any_executor(self.open()))
     }
 }
 
@@ -325,7 +326,7 @@ impl IntoFuture for Ask {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.ask())
+        Box::pin(on_any_executor(self.ask()))
     }
 }
 

@@ -14,6 +14,7 @@ use quorate_protocol::{
 
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::clock::time_of;
 
 /// An access rule. A deny rule overrides all allow rules, and whatever no rule allows is denied.
@@ -370,7 +371,7 @@ impl IntoFuture for ChangeAccess {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.change())
+        Box::pin(on_any_executor(self.change()))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::admin::{Admin, LostAnswer, Repeat, valid};
 use crate::config::TopicSettings;
 use crate::error::{Error, Result, in_topic};
 use crate::record::level::AckLevel;
+use crate::runtime::any_executor::on_any_executor;
 
 /// The maximum number of changes in one request.
 const CHANGES_MAX: usize = 16;
@@ -200,6 +201,6 @@ impl IntoFuture for AlterTopic {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.name.clone(), self.alter()))
+        Box::pin(on_any_executor(in_topic(self.name.clone(), self.alter())))
     }
 }

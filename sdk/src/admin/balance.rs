@@ -11,6 +11,7 @@ use quorate_protocol::{Bounded, BrokerId, ChangeBalancing, PartitionId, ShowBala
 
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, malformed};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 
 /// The settings of the balancer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -303,7 +304,7 @@ impl IntoFuture for SetBalancing {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.send())
+        Box::pin(on_any_executor(self.send()))
     }
 }
 

@@ -16,6 +16,7 @@ use quorate_protocol::{
 use crate::admin::zones::ZoneStatus;
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, if_unknown_before, malformed, valid};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 
 /// The status of the cluster, as one of its brokers sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -546,7 +547,7 @@ impl IntoFuture for ChangeCluster {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.change())
+        Box::pin(on_any_executor(self.change()))
     }
 }
 

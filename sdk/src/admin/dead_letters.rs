@@ -28,6 +28,7 @@ use crate::reader::get::Get;
 use crate::record::Record;
 use crate::record::level::AckLevel;
 use crate::record::redriven::{ORIGINAL_HEADER, REDRIVE_HEADER, redrive_header};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::clock::time_of;
 
 /// How many dead letters are published between two stored positions.
@@ -508,6 +509,6 @@ impl IntoFuture for RedriveDeadLetters {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
+        Box::pin(on_any_executor(self.run()))
     }
 }

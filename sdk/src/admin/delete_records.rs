@@ -10,6 +10,7 @@ use quorate_protocol::{
 use crate::admin::{Admin, valid};
 use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
+use crate::runtime::any_executor::on_any_executor;
 
 /// The records of a partition that [`Admin::delete_records`] has deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,6 +113,6 @@ impl IntoFuture for DeleteRecords {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.delete()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.delete())))
     }
 }

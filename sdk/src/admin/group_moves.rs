@@ -21,6 +21,7 @@ use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::group::group_name;
 use crate::position::Start;
+use crate::runtime::any_executor::on_any_executor;
 
 /// A position that [`Admin::reset_group`] or [`Admin::replay_group`] has moved.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -253,6 +254,6 @@ impl IntoFuture for ResetGroup {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
+        Box::pin(on_any_executor(self.run()))
     }
 }

@@ -14,6 +14,7 @@ use quorate_protocol::{
 
 use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::clock::time_of;
 use crate::runtime::random::random;
 
@@ -292,7 +293,7 @@ impl IntoFuture for CreateJoinToken {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.create())
+        Box::pin(on_any_executor(self.create()))
     }
 }
 

@@ -80,6 +80,7 @@ use quorate_protocol::{
 use crate::client_handle::ClientHandle;
 use crate::connection::{PRIORITY_ADMIN, answer};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
 use crate::timeouts::retry::RETRY_MIN;
@@ -234,7 +235,7 @@ impl Admin {
     /// The client is closed, or the cluster has refused its identity.
     pub async fn cluster(&self) -> Result<Cluster> {
         let pool = &self.handle.core.pool;
-        let link = pool.any().await?;
+        let link = on_any_executor(pool.any()).await?;
         let brokers = pool.brokers().into_iter().map(|broker| Broker {
             id: broker.id,
             name: broker.name.into_string(),

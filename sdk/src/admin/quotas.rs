@@ -12,6 +12,7 @@ use crate::admin::revocations::is_unknown_request;
 use crate::admin::topic_quotas::TopicQuota;
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 
 /// The limits that the principals of a pattern share on each broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -264,6 +265,6 @@ impl IntoFuture for SetQuota {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.change(false))
+        Box::pin(on_any_executor(self.change(false)))
     }
 }

@@ -12,6 +12,7 @@ use quorate_protocol::{
 use crate::admin::join::JoinTokenSummary;
 use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::clock::time_of;
 
 /// The refusal of a principal's certificates, HTTP tokens and logins.
@@ -191,6 +192,8 @@ impl IntoFuture for Revoke {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { Ok(self.report().await?.revocation) })
+        Box::pin(on_any_executor(async move {
+            Ok(self.report().await?.revocation)
+        }))
     }
 }

@@ -7,6 +7,7 @@ use quorate_protocol::{ChangeTopicQuota, Text, TopicLimits, TopicQuotaInfo, rpc}
 
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown_before};
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 
 /// The limits that the topics of a pattern share in the whole cluster. `None` means no limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,6 +178,6 @@ impl IntoFuture for SetTopicQuota {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.change(false))
+        Box::pin(on_any_executor(self.change(false)))
     }
 }

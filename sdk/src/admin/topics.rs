@@ -12,6 +12,7 @@ use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, valid};
 use crate::config::{Flush, Options, Storage, TopicOptions, TopicSettings};
 use crate::error::{Error, Result, in_topic};
 use crate::record::level::AckLevel;
+use crate::runtime::any_executor::on_any_executor;
 
 impl Admin {
     /// Creates a topic. The methods of the returned builder are named like the `topic.*` options.
@@ -211,7 +212,7 @@ impl IntoFuture for CreateTopic {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.name.clone(), self.create()))
+        Box::pin(on_any_executor(in_topic(self.name.clone(), self.create())))
     }
 }
 
@@ -272,7 +273,7 @@ impl IntoFuture for DeleteTopic {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.name.clone(), self.delete()))
+        Box::pin(on_any_executor(in_topic(self.name.clone(), self.delete())))
     }
 }
 

@@ -32,6 +32,7 @@ use crate::record::Record;
 use crate::requester;
 use crate::requester::OpenRequester;
 use crate::routing::broker_link::BrokerLink;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::Timers;
 use crate::spool::OpenSpool;
 use crate::stats::{CloseReport, LinkStats, Stats};
@@ -135,9 +136,9 @@ impl Client {
         };
         let core = &client.handle.core;
         if core.options.client.connects_lazily {
-            core.pool.connect_in_background().await?;
+            on_any_executor(core.pool.connect_in_background()).await?;
         } else {
-            core.pool.connect_first().await?;
+            on_any_executor(core.pool.connect_first()).await?;
         }
         client.handle.start_tasks();
         Ok(client)

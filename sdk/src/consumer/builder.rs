@@ -14,6 +14,7 @@ use crate::config::{OnTruncated, Options, SubscribeOptions, WhenSlow};
 use crate::consumer::{Position, Subscription};
 use crate::error::{Error, Result, in_topic};
 use crate::position::{End, Start};
+use crate::runtime::any_executor::on_any_executor;
 
 /// Opens a [`Subscription`] when awaited. The methods are named like the `subscribe.*` options.
 ///
@@ -307,6 +308,6 @@ impl IntoFuture for Subscribe {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.open()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.open())))
     }
 }

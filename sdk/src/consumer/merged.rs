@@ -25,6 +25,7 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::Start;
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::{Sleep, Timers};
 
 /// A topic of a subscription.
@@ -170,7 +171,7 @@ impl MergedPartitions {
         let mut caught_up = self.signals.caught_up.subscribe();
         async move {
             // A subscription that has ended has nothing left to catch up with.
-            let _ = caught_up.wait_for(|caught_up| *caught_up).await;
+            let _ = on_any_executor(caught_up.wait_for(|caught_up| *caught_up)).await;
         }
     }
 

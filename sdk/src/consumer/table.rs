@@ -20,6 +20,7 @@ use crate::consumer::{Subscribe, Subscription};
 use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 
 /// How often the table checks whether compaction has removed records that it had not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -115,7 +116,7 @@ impl Table {
             .is_err_and(|error| error.code() == ErrorCode::CLOSED)
         {
             // The sender lives as long as the table.
-            let _ = self.changes.changed().await;
+            let _ = on_any_executor(self.changes.changed()).await;
         }
         self.check()
     }
@@ -180,7 +181,7 @@ impl IntoFuture for OpenTable {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.open()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.open())))
     }
 }
 

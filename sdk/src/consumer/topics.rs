@@ -20,6 +20,7 @@ use crate::consumer::record_ref::RecordRef;
 use crate::error::{Error, Result};
 use crate::position::{End, Start};
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::Timers;
 use crate::topology::FollowedPatterns;
 
@@ -138,7 +139,7 @@ impl IntoFuture for SubscribeTopics {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.open())
+        Box::pin(on_any_executor(self.open()))
     }
 }
 

@@ -6,6 +6,7 @@ use quorate_net::memory::MemoryPermit;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 
 /// See [`Client::admit_pages_with`](crate::Client::admit_pages_with).
 type AdmitPage = dyn Fn(Option<&str>, bool, u64) -> Option<MemoryPermit> + Send + Sync;
@@ -43,7 +44,7 @@ impl MemoryBudget {
 
     async fn reserve(&self, bytes: usize) -> Result<SemaphorePermit<'_>> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let reserved = self.free.acquire_many(bytes).await;
+        let reserved = on_any_executor(self.free.acquire_many(bytes)).await;
         reserved.map_err(|_| Error::closed("client"))
     }
 

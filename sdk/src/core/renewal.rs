@@ -16,6 +16,7 @@ use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::Pool;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::clock::{Clock, time_of};
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
@@ -79,7 +80,9 @@ impl IntoFuture for RenewCertificate {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.renewer.renew_now(self.lifetime).await })
+        Box::pin(on_any_executor(async move {
+            self.renewer.renew_now(self.lifetime).await
+        }))
     }
 }
 

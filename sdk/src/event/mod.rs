@@ -17,6 +17,7 @@ use tokio::sync::broadcast;
 
 use crate::error::Error;
 use crate::event::inherited::InheritedSetting;
+use crate::runtime::any_executor::on_any_executor;
 
 /// Something that happened in a client's background tasks.
 #[derive(Debug, Clone)]
@@ -270,7 +271,7 @@ async fn next_event(
 ) -> Option<(Event, broadcast::Receiver<Event>)> {
     let mut receiver = receiver?;
     loop {
-        match receiver.recv().await {
+        match on_any_executor(receiver.recv()).await {
             Ok(event) => return Some((event, receiver)),
             Err(broadcast::error::RecvError::Lagged(_)) => {}
             Err(broadcast::error::RecvError::Closed) => return None,

@@ -76,6 +76,7 @@ impl Assigned {
         let positions = topics.as_slice().len();
         let state = AssignedState {
             group: name.clone(),
+            log_relay: handle.core.executor.log_relay(),
             ..AssignedState::new(topics)
         };
         Arc::new(Self {

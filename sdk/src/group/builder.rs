@@ -25,6 +25,7 @@ use crate::group::name::group_name;
 use crate::group::record::ImplicitAck;
 use crate::group::{CLOSE_TIME_MAX, Group};
 use crate::position::Start;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::random::random_id;
 use crate::runtime::timers::Timers;
 
@@ -385,6 +386,6 @@ impl IntoFuture for JoinGroup {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.join())
+        Box::pin(on_any_executor(self.join()))
     }
 }

@@ -14,6 +14,7 @@ use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::telemetry::{ClientSpan, Ending};
 
 /// Where a record is stored. No other record has the same place, even if its topic is deleted and
@@ -224,7 +225,9 @@ impl GroupRecord {
         }
         async move {
             match settled? {
-                Some(confirmed) => confirmed.await.map_err(|_| Error::closed("group"))?,
+                Some(confirmed) => on_any_executor(confirmed)
+                    .await
+                    .map_err(|_| Error::closed("group"))?,
                 None => Ok(()),
             }
         }

@@ -20,6 +20,7 @@ use tracing::Instrument;
 use crate::error::Result;
 use crate::group::{Group, GroupRecord, HandlerRecord};
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::client_runtime::in_context_of;
 
 impl Group {
@@ -126,9 +127,18 @@ impl Group {
         H: Fn(GroupRecord) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
+        let stop = pin!(stop);
+        on_any_executor(self.run_handlers(parallel, stop, handler)).await
+    }
+
+    async fn run_handlers<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        parallel: usize,
+        mut stop: impl Future<Output = ()> + Unpin,
+        handler: impl Fn(GroupRecord) -> F,
+    ) -> Result<()> {
         let core = Arc::clone(&self.assigned.core);
         let mut handlers = RunningHandlers::default();
-        tokio::pin!(stop);
 
         let ended = loop {
             let has_capacity = handlers.len() < parallel.max(1);

@@ -38,6 +38,7 @@ use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::fetch_round::BatchFetch;
 use crate::group::queue::rate::RateMeter;
 use crate::group::warning_limit::WarningLimit;
+use crate::runtime::log_relay::LogRelay;
 
 /// The partitions of one member, and its sessions with the brokers.
 #[derive(Debug)]
@@ -88,6 +89,8 @@ pub(super) struct AssignedState {
     /// With `group.commit = on_next`: the records that the next poll of the `Stream` acknowledges.
     pub(super) dropped: Vec<Delivered>,
     pub(super) warnings: MemberWarnings,
+    /// The application's thread logs under this state's lock too, and the heartbeats need that.
+    pub(super) log_relay: LogRelay,
 }
 
 /// Each kind of warning has its own limit, so that a frequent one hides no other.
@@ -131,6 +134,7 @@ impl AssignedState {
     pub(super) fn new(topics: TopicPatterns) -> Self {
         Self {
             group: String::new(),
+            log_relay: LogRelay::default(),
             partitions: BTreeMap::new(),
             brokers: BTreeMap::new(),
             rules: RetryRules {
@@ -257,6 +261,7 @@ impl AssignedState {
     pub(super) fn note_failure(&mut self, key: PartitionKey, record: LentRecord, now: Duration) {
         let is_cheap = record.attempt == 1 && self.rules.attempts_max != 1;
         if self.breaker.failed(now, (key, record.offset), is_cheap) {
+            let _relay = self.log_relay.enter();
             tracing::warn!(
                 group = self.group,
                 "{FAILURES_MAX} different records failed in a row; will try one at a time until one succeeds"
@@ -317,6 +322,7 @@ impl AssignedState {
             match owned.next(key, now, wanted) {
                 NextDelivery::Item(Err(error)) if error.undecodable().is_some() => {
                     if let Some(suppressed) = self.warnings.undecodable.admit(now) {
+                        let _relay = self.log_relay.enter();
                         tracing::warn!(group = self.group, %error, suppressed, "parking records that cannot be decoded");
                     }
                     owned.undecodable = error.undecodable().map(|offsets| (offsets, error));
@@ -476,6 +482,7 @@ impl AssignedState {
             && let Some(suppressed) = self.warnings.session.admit(now)
         {
             let (topic, partition) = (&owned.topic, key.1);
+            let _relay = self.log_relay.enter();
             tracing::warn!(
                 group = self.group, %topic, %partition, suppressed,
                 "session lost: no leader confirmed the partition within group.session_timeout_ms; unfinished records are delivered again"
@@ -498,6 +505,7 @@ impl AssignedState {
         let place = format!("{}/{}", owned.topic, key.1);
         let error = lost(&place);
         if owned.progress.has_unstored_answers() {
+            let _relay = self.log_relay.enter();
             tracing::warn!(
                 group = self.group,
                 partition = place,

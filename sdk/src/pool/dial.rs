@@ -16,6 +16,7 @@ use crate::pool::attempts::WantedLink;
 use crate::pool::refusals::is_refusal;
 use crate::pool::schedule::DialTarget;
 use crate::pool::{Pool, PoolState, State};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
 
@@ -113,7 +114,7 @@ impl Pool {
         if let Some(link) = self.usable(Some(broker)) {
             return Ok(link);
         }
-        self.reach(broker, WantedLink::Usable).await
+        on_any_executor(self.reach(broker, WantedLink::Usable)).await
     }
 
     /// Waits for the first lookup of a broker's address, at most for the request timeout. A caller
@@ -129,7 +130,7 @@ impl Pool {
 
     /// Connects to the address that the cluster advertises for this broker.
     pub(crate) async fn dial_broker(self: &Arc<Self>, broker: BrokerId) -> Result<Arc<Link>> {
-        self.reach(broker, WantedLink::New).await
+        on_any_executor(self.reach(broker, WantedLink::New)).await
     }
 
     pub(super) async fn reach(

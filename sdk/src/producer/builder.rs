@@ -25,6 +25,7 @@ use crate::producer::registry::ProducerOwner;
 use crate::producer::shared::Shared;
 use crate::producer::warnings::MessageWarnings;
 use crate::record::level::AckLevel;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::random::random;
 
 /// Opens a [`Producer`] when awaited. The methods are named like the `producer.*` options.
@@ -250,6 +251,6 @@ impl IntoFuture for ProducerBuilder {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.open()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.open())))
     }
 }

@@ -41,6 +41,7 @@ use crate::producer::compressor::Compressor;
 use crate::producer::failures::FailureLog;
 use crate::producer::window::{SentBatch, SettledBatch, Window};
 use crate::record::level::AckLevel;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::exit_warning::{ExitLosses, UnconfirmedWork};
 use crate::timeouts::silence::TRANSFERS_MAX;
 use crate::timeouts::throttling::ThrottledTime;
@@ -535,7 +536,7 @@ impl Lane {
     pub(super) async fn wait_below(&self, number: u64) {
         let mut answered = self.answered_below.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
-        let _ = answered.wait_for(|answered| *answered >= number).await;
+        let _ = on_any_executor(answered.wait_for(|answered| *answered >= number)).await;
     }
 
     /// Level `none`: waits until the broker has received what was sent. Cancel-safe.

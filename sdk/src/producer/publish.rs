@@ -18,6 +18,7 @@ use crate::producer::registry::ProducerOwner;
 use crate::producer::{Producer, ProducerBuilder};
 use crate::record::Receipt;
 use crate::record::level::AckLevel;
+use crate::runtime::any_executor::on_any_executor;
 use crate::telemetry::{ClientSpan, Ending};
 use crate::timeouts::throttling::within_unthrottled;
 
@@ -211,7 +212,10 @@ impl IntoFuture for Publish {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.publish()))
+        Box::pin(on_any_executor(in_topic(
+            self.topic.clone(),
+            self.publish(),
+        )))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::consumer::{BatchReader, RecordOrigin};
 use crate::error::{Error, Result, in_topic};
 use crate::reader::Read;
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::Timers;
 use crate::topology::PartitionRef;
 
@@ -128,6 +129,6 @@ impl IntoFuture for Get {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.get()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.get())))
     }
 }

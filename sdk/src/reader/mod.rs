@@ -30,6 +30,7 @@ use crate::record::batch_filter::BatchFilter;
 use crate::record::{Cursor, Page, Record};
 use crate::routing::leadership::LeaderAttempts;
 use crate::routing::nearest::Nearest;
+use crate::runtime::any_executor::{OnAnyExecutor, on_any_executor};
 use crate::timeouts::silence::SilenceTimer;
 use crate::topology::{PartitionRef, partition};
 
@@ -418,7 +419,7 @@ impl IntoFuture for Read {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.page()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.page())))
     }
 }
 
@@ -426,7 +427,7 @@ impl IntoFuture for Read {
 pub struct ReadStream {
     next: Option<Read>,
     /// The result of `next`, once that read has begun.
-    reading: Option<oneshot::Receiver<Result<Page>>>,
+    reading: Option<OnAnyExecutor<oneshot::Receiver<Result<Page>>>>,
     records: std::vec::IntoIter<Record>,
 }
 
@@ -456,7 +457,9 @@ impl Stream for ReadStream {
             let Some(read) = &this.next else {
                 return Poll::Ready(None);
             };
-            let reading = this.reading.get_or_insert_with(|| read.spawn_page());
+            let reading = this
+                .reading
+                .get_or_insert_with(|| on_any_executor(read.spawn_page()));
             let page = ready!(Pin::new(reading).poll(cx));
             this.reading = None;
             let read = this.next.take();

@@ -9,9 +9,9 @@ use std::{fmt, io};
 use tokio::runtime::Handle;
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
-use tracing::subscriber::NoSubscriber;
 
 use crate::runtime::clock::Clock;
+use crate::runtime::log_relay::{LogRelay, program_subscriber};
 use crate::runtime::threads::ClientThread;
 
 /// Works from any thread. A client thread runs for as long as a clone exists.
@@ -38,11 +38,10 @@ impl ClientRuntime {
     }
 
     pub(crate) fn on_client_thread() -> io::Result<Self> {
-        let current = tracing::dispatcher::get_default(Dispatch::clone);
         Ok(Self(Arc::new(RuntimeHost::Thread {
             thread: ClientThread::assign()?,
             // Without one, the tasks use a global subscriber that is installed later.
-            subscriber: (!current.is::<NoSubscriber>()).then_some(current),
+            subscriber: program_subscriber(),
         })))
     }
 
@@ -54,6 +53,14 @@ impl ClientRuntime {
         match &*self.0 {
             RuntimeHost::Program(handle) => handle,
             RuntimeHost::Thread { thread, .. } => &thread.handle,
+        }
+    }
+
+    /// Code on a caller's thread enters it to log under a lock that the client's tasks need.
+    pub(crate) fn log_relay(&self) -> LogRelay {
+        match &*self.0 {
+            RuntimeHost::Program(_) => LogRelay::default(),
+            RuntimeHost::Thread { thread, .. } => thread.log_relay.clone(),
         }
     }
 
@@ -70,14 +77,19 @@ impl ClientRuntime {
         self.spawn_boxed(Box::pin(work));
     }
 
-    fn spawn_boxed(&self, work: Pin<Box<dyn Future<Output = ()> + Send>>) {
+    fn spawn_boxed(&self, mut work: Pin<Box<dyn Future<Output = ()> + Send>>) {
         if let RuntimeHost::Thread {
             subscriber: Some(subscriber),
             ..
         } = &*self.0
         {
+            let log_relay = self.log_relay();
+            let relayed = poll_fn(move |cx| {
+                let _relay = log_relay.enter();
+                work.as_mut().poll(cx)
+            });
             self.handle()
-                .spawn(work.with_subscriber(subscriber.clone()));
+                .spawn(relayed.with_subscriber(subscriber.clone()));
         } else {
             self.handle().spawn(work);
         }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::runtime::log_relay::LogRelay;
 use crate::runtime::platform::network_namespace;
 
 static THREADS: Mutex<ThreadList> = Mutex::new(ThreadList::new(0, 1));
@@ -18,6 +19,7 @@ static THREADS: Mutex<ThreadList> = Mutex::new(ThreadList::new(0, 1));
 #[derive(Debug)]
 pub(super) struct ClientThread {
     pub(super) handle: Handle,
+    pub(super) log_relay: LogRelay,
     namespace: Option<PathBuf>,
     _stop: DropGuard,
 }
@@ -33,10 +35,19 @@ impl ClientThread {
         let stopped = stop.clone();
         let (report, started) = sync_channel(1);
 
+        let log_relay = LogRelay::with_queue();
+        let own_relay = log_relay.clone();
+        let relay_log = move || own_relay.enter_for_thread();
+
         // The thread builds the runtime: if it could not start, the caller would have to drop one,
         // at which tokio panics in async code.
         let serve = move || {
+            relay_log();
             let mut builder = Builder::new_current_thread();
+            builder.on_thread_start(relay_log.clone());
+            // The program may install its global subscriber after it has connected.
+            builder.on_thread_unpark(relay_log);
+
             match builder.enable_all().thread_name("quorate-io").build() {
                 Ok(runtime) => report
                     .send(Ok(runtime.handle().clone()))
@@ -50,6 +61,7 @@ impl ClientThread {
 
         Ok(Self {
             handle: started.recv().map_err(io::Error::other)??,
+            log_relay,
             namespace: network_namespace(),
             _stop: stop.drop_guard(),
         })

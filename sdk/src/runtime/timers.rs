@@ -10,35 +10,43 @@ use tokio::runtime::Handle;
 use tokio::task::coop;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::runtime::any_executor::{OnAnyExecutor, on_any_executor};
 use crate::runtime::client_runtime::ClientRuntime;
 
 /// The functions of `tokio::time`, for threads outside the runtime too.
 pub(crate) trait Timers {
     fn sleep(&self, time: Duration) -> Sleep;
 
-    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture> {
-        Timeout {
+    fn timeout<F: IntoFuture>(
+        &self,
+        limit: Duration,
+        future: F,
+    ) -> OnAnyExecutor<Timeout<F::IntoFuture>> {
+        on_any_executor(Timeout {
             work: future.into_future(),
             timer: self.sleep(limit),
-        }
+        })
     }
 }
 
 impl Timers for ClientRuntime {
     fn sleep(&self, time: Duration) -> Sleep {
         let _runtime = self.handle().enter();
-        Sleep {
+        on_any_executor(RuntimeTimer {
             timer: tokio::time::sleep(time),
             runtime: self.clone(),
             remote: RemoteSleep::NotStarted,
-        }
+        })
     }
 }
 
+/// Ready after a time, or when the runtime has ended.
+pub(crate) type Sleep = OnAnyExecutor<RuntimeTimer>;
+
 pin_project! {
-    /// Ready after a time, or when the runtime has ended.
+    /// The timer of a [`Sleep`].
     #[derive(Debug)]
-    pub(crate) struct Sleep {
+    pub(crate) struct RuntimeTimer {
         #[pin]
         timer: tokio::time::Sleep,
         runtime: ClientRuntime,
@@ -55,7 +63,7 @@ enum RemoteSleep {
     Over,
 }
 
-impl Future for Sleep {
+impl Future for RuntimeTimer {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {

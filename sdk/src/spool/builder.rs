@@ -13,6 +13,7 @@ use crate::client_handle::ClientHandle;
 use crate::config::{Flush, Options, WhenFull};
 use crate::connection::Environment;
 use crate::error::{Error, Result, in_topic};
+use crate::runtime::any_executor::on_any_executor;
 use crate::spool::closing;
 use crate::spool::directory::{Directory, SpoolDirectory};
 use crate::spool::handle::Spool;
@@ -176,6 +177,6 @@ impl IntoFuture for OpenSpool {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(in_topic(self.topic.clone(), self.open()))
+        Box::pin(on_any_executor(in_topic(self.topic.clone(), self.open())))
     }
 }

@@ -14,6 +14,7 @@ use quorate_protocol::ErrorCode;
 
 use crate::config::OpenLockFile;
 use crate::error::{Error, Result};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::platform;
 
@@ -115,7 +116,7 @@ impl Directory {
         let started = executor
             .handle()
             .spawn(async { tokio::task::spawn_blocking(work).await });
-        let done = started.await.and_then(|done| done);
+        let done = on_any_executor(started).await.and_then(|done| done);
         done.unwrap_or_else(|_| Err(Error::closed("spool's runtime")))
     }
 }

@@ -14,6 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::client_handle::ClientHandle;
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::Timers;
 use crate::spool::contents::{FoundState, SpoolContents};
 use crate::spool::directory::Directory;
@@ -341,9 +342,7 @@ impl Spool {
         } = &*self.inner;
         shared.renewer.finish().await;
         cancel.cancel();
-        let result = closed
-            .clone()
-            .wait_for(Option::is_some)
+        let result = on_any_executor(closed.clone().wait_for(Option::is_some))
             .await
             .ok()
             .and_then(|result| result.clone());
@@ -464,7 +463,7 @@ impl SpoolMessages<'_> {
         let spans = self.spans;
 
         async move {
-            let sent = spool.submit(bodies, timeout).await;
+            let sent = on_any_executor(spool.submit(bodies, timeout)).await;
             for mut span in spans {
                 span.end(sent.as_ref().map_or_else(Ending::Failed, |_| Ending::Done));
             }

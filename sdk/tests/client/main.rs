@@ -10,6 +10,7 @@
 
 mod admin;
 mod atomic;
+mod blocked_logger;
 mod compression;
 mod dialling;
 mod dropping;
@@ -22,6 +23,7 @@ mod flush;
 mod hosting;
 mod identity;
 mod members;
+mod nested_executor;
 mod prefetch;
 mod publish;
 mod reading;

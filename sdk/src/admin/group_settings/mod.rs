@@ -13,6 +13,7 @@ use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::config::Options;
 use crate::error::{Error, Result};
 use crate::group::group_name;
+use crate::runtime::any_executor::on_any_executor;
 
 /// A consumer group after [`Admin::create_group`] or [`Admin::alter_group`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -217,6 +218,6 @@ impl IntoFuture for ConfigureGroup {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.configure())
+        Box::pin(on_any_executor(self.configure()))
     }
 }

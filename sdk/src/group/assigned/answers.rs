@@ -13,6 +13,7 @@ use crate::group::owned::{Delivered, late, lost};
 use crate::group::progress::Answer;
 use crate::group::state::{AssignedState, Ending};
 use crate::record::Record;
+use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::exit_warning::{ExitLosses, UnconfirmedWork};
 
 impl Assigned {
@@ -150,14 +151,16 @@ impl Assigned {
             return;
         }
         let error = not_held(record);
-        if let Some(suppressed) = state
+        let admitted = state
             .warnings
             .late_answer
-            .admit(self.core.clock.monotonic())
-        {
+            .admit(self.core.clock.monotonic());
+        state.lost.add(error.clone());
+        drop(state);
+
+        if let Some(suppressed) = admitted {
             tracing::warn!(group = self.name, %error, suppressed, "an answer was not stored");
         }
-        state.lost.add(error);
     }
 
     /// Acknowledges the record. Returns the channel of the confirmation, unless it has come.
@@ -226,7 +229,7 @@ impl Assigned {
             let mut stored = Ok(());
             // The other partitions are awaited after a failure too, because `close` follows.
             for confirmed in waiting {
-                let outcome = confirmed
+                let outcome = on_any_executor(confirmed)
                     .await
                     .unwrap_or_else(|_| Err(Error::closed("group")));
                 stored = stored.and(outcome);

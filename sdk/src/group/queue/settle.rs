@@ -20,6 +20,7 @@ use crate::group::name::group_name;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::group::queue::settle_request::{ask_leader, error_of_call};
 use crate::reader::Read;
+use crate::runtime::any_executor::on_any_executor;
 
 /// Records in one request to a broker.
 const RECORDS_MAX: usize = 128;
@@ -371,7 +372,7 @@ impl IntoFuture for SettleRecords {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.settle())
+        Box::pin(on_any_executor(self.settle()))
     }
 }
 
