@@ -34,6 +34,8 @@ struct Cluster {
     /// The group and broker of each replica id that was ever used.
     used_ids: BTreeMap<ReplicaId, (GroupId, BrokerId)>,
     storage: u128,
+    /// The last state that was read back from its checkpoint. Most steps do not change it.
+    decoded: Option<State>,
 }
 
 #[derive(Debug, Clone)]
@@ -99,6 +101,7 @@ impl Cluster {
             state: State::default(),
             groups: BTreeMap::new(),
             used_ids: BTreeMap::new(),
+            decoded: None,
             storage: 0,
         };
         let seeds = (1..=brokers).map(|id| PeerSeed {
@@ -332,8 +335,12 @@ impl Cluster {
                 assert!(self.used_ids.contains_key(voter), "an unplanned voter");
             }
         }
-        let bytes = checkpoint::encode(&self.state);
-        assert_eq!(checkpoint::decode(&bytes).unwrap(), self.state);
+
+        if self.decoded.as_ref() != Some(&self.state) {
+            let decoded = checkpoint::decode(&checkpoint::encode(&self.state)).unwrap();
+            assert_eq!(decoded, self.state);
+            self.decoded = Some(decoded);
+        }
     }
 
     /// Lets all leaders and brokers act until nothing is left to do.

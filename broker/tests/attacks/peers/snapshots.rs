@@ -1,6 +1,6 @@
 //! Snapshot transfers, which have their own connection.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,14 @@ struct Server {
     ended: Arc<Notify>,
 }
 
+/// Computing each body would hold up the test's only thread, while a stream has just 5 s for its
+/// first frame.
+fn body(number: u64) -> Bytes {
+    static NOISE: LazyLock<Bytes> = LazyLock::new(|| noise(1, CHUNK + usize::from(u8::MAX)));
+    let start = usize::try_from(number).unwrap();
+    NOISE.slice(start..start + CHUNK)
+}
+
 fn chunk(number: u64) -> Bytes {
     let header = FrameHeader {
         body_len: u32::try_from(CHUNK).unwrap(),
@@ -28,9 +36,7 @@ fn chunk(number: u64) -> Bytes {
         flags: Flags::CRITICAL,
         version: 1,
     };
-    [&header.encode()[..], &noise(number, CHUNK)]
-        .concat()
-        .into()
+    [&header.encode()[..], &body(number)].concat().into()
 }
 
 impl SnapshotServer for Server {
@@ -68,7 +74,7 @@ async fn request(node: &Node, from: BrokerId) -> (FrameSender, FrameReceiver) {
 async fn receive(receiver: &mut FrameReceiver) {
     for number in 0..CHUNKS {
         let frame = receiver.next().await.unwrap().unwrap();
-        assert_eq!(frame.body, noise(number, CHUNK), "chunk {number}");
+        assert_eq!(frame.body, body(number), "chunk {number}");
     }
     assert!(receiver.next().await.unwrap().is_none());
 }
