@@ -24,6 +24,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The tests of the last release come from its commit.
+          fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -34,7 +36,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ inputs.job }}-${{ inputs.part }}
-      - run: bash .ci/run "$JOB" "$PART"
+      - run: CARGO_TARGET_DIR=$PWD/target bash .ci/run "$JOB" "$PART"
         env:
           JOB: ${{ inputs.job }}
           PART: ${{ inputs.part }}

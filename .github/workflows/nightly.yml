@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [simulator, packages, platforms, tools, links]
+        part: [simulator, packages, platforms, tools, scale, links, last-release]
     uses: ./.github/workflows/job.yml
     with:
       job: full

@@ -15,6 +15,9 @@ defaults:
     shell: bash
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
   sdist:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -130,7 +133,7 @@ jobs:
       - run: cargo test --locked -p quorate --lib
 
   release:
-    needs: [sdist, packages, images, windows]
+    needs: [ci, sdist, packages, images, windows]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -1,4 +1,4 @@
-//! The tests that `cargo test` runs: a few short seeds, and on request all scenarios.
+//! The tests of the simulator: a few short seeds, and on request all scenarios.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};

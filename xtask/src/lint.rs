@@ -123,11 +123,12 @@ const SHELL_DIRECTORIES: [&str; 8] = [
     "xtask",
 ];
 /// Each has a `pyproject.toml` that configures ruff and mypy.
-const PYTHON_PROJECTS: [&str; 7] = [
+const PYTHON_PROJECTS: [&str; 8] = [
     "python",
     "examples/shop",
     "tests/conformance",
     "tests/kubernetes",
+    "tests/last-release",
     "packaging",
     "bench",
     "xtask/api",
@@ -143,11 +144,20 @@ pub(crate) fn run(names: &[&str]) -> Result {
         }
         _ => task::select(LINTS.iter(), names)?,
     };
+
+    let mut failures = Vec::new();
     for lint in lints {
         println!("== lint {}", lint.name);
-        (lint.action)()?;
+        if let Err(error) = (lint.action)() {
+            failures.push(format!("lint {}: {error}", lint.name));
+        }
     }
-    Ok(())
+
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(failures.join("\n").into())
+    }
 }
 
 /// Runs a tool that a developer's machine may lack. Where `CI` is set, a missing tool is an error.
@@ -237,7 +247,10 @@ fn node() -> Result {
     for project in ["node", "examples/shop"] {
         run_if_installed(task::command("npm", "run lint").current_dir(task::root().join(project)))?;
     }
-    Ok(())
+
+    let arguments = "node/node_modules/.bin/eslint --max-warnings 0 \
+                     --config examples/shop/eslint.config.js tests/last-release";
+    run_if_installed(&mut task::command("node", arguments))
 }
 
 #[cfg(test)]

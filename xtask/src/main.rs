@@ -36,7 +36,7 @@ cargo xtask generate [NAME...]
 {}  Only when named, because a change to them is a decision:
 {}
 cargo xtask lint [--except] [NAME...]
-  Runs the linters of CI until one fails. Without a name, all of these:
+  Runs the linters of CI, and names each that fails. Without a name, all of these:
 {}
 cargo xtask package NAME [DIR] [--target TRIPLE] [--profile dev|release|dist]
   Builds a package in DIR, by default target/packages:
