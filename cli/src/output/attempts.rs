@@ -1,6 +1,6 @@
 //! A group's limit of attempts as text for people, to whom 0 would mean "no attempt".
 
-pub(super) const ATTEMPTS: &str = "retry_attempts_max";
+pub(crate) const ATTEMPTS: &str = "retry_attempts_max";
 
 /// The value of any setting of a group.
 pub(crate) fn shown<'a>(name: &str, value: &'a str) -> &'a str {

@@ -221,7 +221,7 @@ fn new_groups_name_their_limit_and_keep_it_in_an_export() {
         ("mail", "no limit"),
     ] {
         let note = format!("group {group} created with retry_attempts_max: {limit}\n");
-        assert!(said.contains(&note), "{said}");
+        assert_eq!(said.contains(&note), group != "mail", "{said}");
         for command in ["create", "describe"] {
             let shown = run(&second, &format!("group {command} {group}"), 0).stdout;
             assert!(
@@ -240,11 +240,18 @@ fn new_groups_name_their_limit_and_keep_it_in_an_export() {
 
 #[quorate_tests::test]
 fn terminal_is_asked_before_a_weaker_setting() {
-    /// Runs a command at a terminal, into which its first argument is typed.
+    /// Runs a command at a terminal, into which its first argument is typed. What follows a `|`
+    /// is typed after the question.
     const AT_TERMINAL: &str = "import os, subprocess, sys
 keyboard, terminal = os.openpty()
-os.write(keyboard, sys.argv[1].encode())
-sys.exit(subprocess.call(sys.argv[2:], stdin=terminal, stderr=terminal))";
+early, _, late = sys.argv[1].encode().partition(b'|')
+os.write(keyboard, early)
+command = subprocess.Popen(sys.argv[2:], stdin=terminal, stderr=terminal)
+shown = b''
+while late and b'[y/N]' not in shown:
+    shown += os.read(keyboard, 4096)
+os.write(keyboard, late)
+sys.exit(command.wait())";
 
     let home = Home::new();
     let _dev = cluster(&home, "1");
@@ -254,8 +261,11 @@ sys.exit(subprocess.call(sys.argv[2:], stdin=terminal, stderr=terminal))";
         ("leader", None, "y\n", 0),
         ("none", Some("--yes"), "n\n", 0),
         ("quorum", None, "n\n", 0),
-        // A script with a terminal gives no answer.
+        // Ctrl-D.
+        ("leader", None, "|\x04", 1),
+        // A script with a terminal gives no answer, or its input has ended.
         ("leader", None, "", 0),
+        ("none", None, "\x04", 0),
     ] {
         let file = format!("{}ack = '{ack}'", topics(1));
         std::fs::write(home.path("file.toml"), &file).unwrap();

@@ -8,6 +8,7 @@ use crate::commands::apply::definition::{Definition, DefinitionKind};
 use crate::commands::apply::{group_topics, present, quotas};
 use crate::commands::topic::refuse_read_only;
 use crate::failure::{Exit, Failure};
+use crate::output::attempts::ATTEMPTS;
 
 /// The creation or the change of a topic, a group or a quota.
 #[derive(Debug)]
@@ -144,7 +145,7 @@ impl DefinitionChange {
         Ok(())
     }
 
-    /// Returns the group, if this change creates one.
+    /// Returns the group, if this change creates one with the default limit of attempts.
     pub(super) async fn make(&self, client: &Client) -> Result<Option<ConfiguredGroup>, Failure> {
         let admin = client.admin();
         match self.wanted.kind {
@@ -163,7 +164,8 @@ impl DefinitionChange {
             DefinitionKind::Topic => drop(self.alteration(&admin).await?),
             DefinitionKind::Group => {
                 let group = self.configuration(&admin).await?;
-                return Ok(self.before.is_none().then_some(group));
+                let names_limit = self.wanted.settings.contains_key(ATTEMPTS);
+                return Ok((self.before.is_none() && !names_limit).then_some(group));
             }
             DefinitionKind::PrincipalQuota | DefinitionKind::TopicQuota => {
                 quotas::set(&admin, &self.wanted).await?;

@@ -4,6 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use quorate::ErrorCode;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::ioctl_fionread;
 
 use crate::commands::apply::plan::ApplyPlan;
 use crate::failure::{Exit, Failure};
@@ -42,9 +44,14 @@ pub(super) async fn ask(plan: &ApplyPlan, weakens: bool, output: &Output) -> Res
 }
 
 async fn confirm_weaker_settings() -> Result<bool, Failure> {
+    // Input that has ended before the question is that of a script. Afterwards, Ctrl-D is a no.
+    if input_events() == PollFlags::IN && ioctl_fionread(io::stdin()) == Ok(0) {
+        return Ok(true);
+    }
+
     let mut stop = Stop::listen()?;
     Output::prompt(format_args!(
-        "Without an answer, the file is applied in {} s.\nApply the file? [y/N] ",
+        "Unless you enter an answer, the file is applied in {} s.\nApply the file? [y/N] ",
         ANSWER_TIME_MAX.as_secs()
     ))?;
 
@@ -56,10 +63,19 @@ async fn confirm_weaker_settings() -> Result<bool, Failure> {
     }
 }
 
-/// Waits until the terminal has a line, or has failed, which the read then reports. A blocked read
-/// could not be cancelled, and would take the next line from the shell.
+/// Waits until the terminal has a line, has ended or has failed. A blocked read could not be
+/// cancelled, and would take the next line from the shell.
 async fn typed_line() {
-    while rustix::io::ioctl_fionread(io::stdin()) == Ok(0) {
+    while input_events().is_empty() {
         tokio::time::sleep(INPUT_CHECK_INTERVAL).await;
     }
+}
+
+fn input_events() -> PollFlags {
+    let stdin = io::stdin();
+    let mut watched = [PollFd::new(&stdin, PollFlags::IN)];
+    let polled = poll(&mut watched, Some(&Timespec::default()));
+
+    let [input] = watched;
+    polled.map_or(PollFlags::ERR, |_| input.revents())
 }
