@@ -139,8 +139,8 @@ fn object(schema: &Value, members: &Map<String, Value>) -> Result<(), String> {
         let described = match schema["properties"].get(name) {
             Some(property) => validate(property, value),
             None => match &schema["additionalProperties"] {
-                // `true` is for the fields of later versions; those of this one are described.
-                Value::Bool(_) if schema.get("properties").is_some() => {
+                // Only the fields of later versions may be missing from the document.
+                Value::Null | Value::Bool(_) if schema.get("properties").is_some() => {
                     Err("it is not described".to_owned())
                 }
                 Value::Object(_) => validate(&schema["additionalProperties"], value),
@@ -162,7 +162,7 @@ fn assert_open(part: &Value) {
         );
     }
     if part.get("properties").is_some() {
-        assert_eq!(part["additionalProperties"], true, "{part}");
+        assert_eq!(part.get("additionalProperties"), None, "{part}");
     }
 
     match part {

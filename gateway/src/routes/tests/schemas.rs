@@ -248,10 +248,13 @@ impl Simplifier<'_> {
             describe_default(property);
         }
 
-        // A later version may add fields to a response. OpenAPI Generator takes a missing keyword
-        // as `false`.
-        let is_response = self.generator.contract().is_serialize();
-        schema.insert("additionalProperties".to_owned(), is_response.into());
+        // A later version may add fields to a response. An explicit `true` would make
+        // openapi-typescript accept any name of a field, and lose the types of narrowed ones.
+        if self.generator.contract().is_serialize() {
+            schema.remove("additionalProperties");
+        } else {
+            schema.insert("additionalProperties".to_owned(), false.into());
+        }
     }
 }
 

@@ -77,14 +77,17 @@ pub(super) fn components(mut schemas: Schemas) -> Map<String, Value> {
         "oneOf": kinds(&REQUESTS, &fields(&request), &Map::new()),
     });
 
-    // With fields that a later version adds, a message can fit more than one kind.
     let mut messages = kinds(&MESSAGES, &fields(&replies), &fields(&events));
     for kind in &mut messages {
-        kind["additionalProperties"] = true.into();
+        // A later version may add fields. Only `topic` tells the other acks from the plain one.
+        kind.as_object_mut().unwrap().remove("additionalProperties");
+        if kind["required"] == json!(["type", "status", "ts"]) {
+            kind["not"] = json!({"required": ["topic"]});
+        }
     }
     let message = json!({
         "description": "A message from the gateway, sent as one text message.",
-        "anyOf": messages,
+        "oneOf": messages,
     });
     components.insert("SocketRequest".to_owned(), request);
     components.insert("SocketMessage".to_owned(), message);
