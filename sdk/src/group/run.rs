@@ -20,7 +20,7 @@ use tracing::Instrument;
 use crate::error::Result;
 use crate::group::{Group, GroupRecord, HandlerRecord};
 use crate::record::Record;
-use crate::runtime::any_executor::on_any_executor;
+use crate::runtime::any_executor::{is_scheduler_blocked, on_any_executor};
 use crate::runtime::client_runtime::in_context_of;
 
 impl Group {
@@ -127,18 +127,22 @@ impl Group {
         H: Fn(GroupRecord) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
+        let has_own_thread = self.assigned.core.executor.is_client_thread();
+        let mut handlers = RunningHandlers::default();
+        handlers.is_runtime_blocked = has_own_thread && is_scheduler_blocked().await;
+
         let stop = pin!(stop);
-        on_any_executor(self.run_handlers(parallel, stop, handler)).await
+        on_any_executor(self.run_handlers(handlers, parallel, stop, handler)).await
     }
 
     async fn run_handlers<F: Future<Output = ()> + Send + 'static>(
         &mut self,
+        mut handlers: RunningHandlers,
         parallel: usize,
         mut stop: impl Future<Output = ()> + Unpin,
         handler: impl Fn(GroupRecord) -> F,
     ) -> Result<()> {
         let core = Arc::clone(&self.assigned.core);
-        let mut handlers = RunningHandlers::default();
 
         let ended = loop {
             let has_capacity = handlers.len() < parallel.max(1);
@@ -177,8 +181,9 @@ impl Group {
 #[derive(Default)]
 struct RunningHandlers {
     tasks: JoinSet<()>,
-    /// The handlers of a caller without a tokio runtime.
+    /// The handlers of a caller without a tokio runtime, or with a blocked one.
     inline: FuturesUnordered<BoxFuture<'static, ()>>,
+    is_runtime_blocked: bool,
     /// Tells their records why they are dropped.
     is_cancelled: Arc<AtomicBool>,
 }
@@ -195,7 +200,9 @@ impl RunningHandlers {
         handler: impl Future<Output = ()> + Send + 'static,
         opener: Option<&Handle>,
     ) {
-        if let Ok(runtime) = Handle::try_current() {
+        if !self.is_runtime_blocked
+            && let Ok(runtime) = Handle::try_current()
+        {
             self.tasks.spawn_on(handler, &runtime);
             return;
         }

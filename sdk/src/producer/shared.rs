@@ -95,7 +95,7 @@ impl Shared {
         }
 
         Err(Error::invalid(format!(
-            "{}: the message is due in {delay:.0?}, but the topic's retention time of \
+            "{}: the message is due in {delay:.3?}, but the topic's retention time of \
              {retention:?} would remove it first: shorten the delay, or raise retention_time_ms",
             self.topic
         )))

@@ -51,6 +51,30 @@ impl<F: Future> Future for OnAnyExecutor<F> {
     }
 }
 
+/// Whether the caller is such a `block_on`, where a task that it spawns might never run. Only
+/// there does a budget stay used up after a yield. Call it outside [`on_any_executor`].
+pub(crate) async fn is_scheduler_blocked() -> bool {
+    // tokio's budget is 128. An unconstrained task has none to use up.
+    const BUDGET_MAX: usize = 1_024;
+    // Combinators such as `FuturesUnordered` poll again a few times before the task yields.
+    const YIELDS_MAX: usize = 64;
+
+    for _ in (0..BUDGET_MAX).take_while(|_| coop::has_budget_remaining()) {
+        coop::consume_budget().await;
+    }
+
+    let mut yields = 0..YIELDS_MAX;
+    poll_fn(|cx| {
+        let has_budget = coop::has_budget_remaining();
+        if has_budget || yields.next().is_none() {
+            return Poll::Ready(!has_budget);
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
+
 /// Not generic, so that tokio's part is compiled once, and not for each call of the client.
 #[cold]
 fn without_budget(cx: &mut Context<'_>, poll: &mut dyn FnMut(&mut Context<'_>)) {
@@ -64,7 +88,21 @@ fn without_budget(cx: &mut Context<'_>, poll: &mut dyn FnMut(&mut Context<'_>)) 
 
 #[cfg(test)]
 mod tests {
+    use futures_util::StreamExt;
+    use futures_util::stream::FuturesUnordered;
+
     use super::*;
+
+    #[tokio::test]
+    async fn ordinary_task_does_not_count_as_blocked() {
+        let mut combined = FuturesUnordered::from_iter([(); 3].map(|()| is_scheduler_blocked()));
+
+        assert!(!is_scheduler_blocked().await);
+        assert!(!coop::unconstrained(is_scheduler_blocked()).await);
+        while let Some(is_blocked) = combined.next().await {
+            assert!(!is_blocked);
+        }
+    }
 
     #[tokio::test]
     async fn loop_of_ready_calls_lets_other_tasks_run() {

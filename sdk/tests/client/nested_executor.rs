@@ -7,6 +7,7 @@ use quorate::{Client, ErrorCode, Event, Message, Start};
 use quorate_test::Cluster;
 use quorate_tests::PATIENCE;
 use tokio::task::coop;
+use tokio_util::sync::CancellationToken;
 
 use crate::setup::block_on;
 
@@ -109,9 +110,19 @@ async fn members_and_administrators_finish_their_calls() {
             group.next().await.unwrap()?.ack_wait().await?;
             group.next_batch(2).await?.remove(0).ack();
             group.commit().await?;
-            group.for_each(1, async {}, |_| async {}).await?;
             group.close().await;
         }
+
+        let mut group = client.group("handlers").topics(["orders"]).await?;
+        let handled = CancellationToken::new();
+        let handler = |_| {
+            let handled = handled.clone();
+            async move {
+                handled.cancel();
+                std::io::Result::Ok(())
+            }
+        };
+        group.run(2, handled.cancelled(), handler).await?;
 
         let admin = client.admin();
         client.ping().await?;
