@@ -233,3 +233,51 @@ async fn used_access_is_what_clients_have_done() {
     let refused = till.admin().used_access().await.unwrap_err();
     assert_denied(&refused, "its role does not allow it");
 }
+
+#[quorate_tests::test]
+async fn refused_topic_continues_where_it_has_stopped() {
+    let site = Site::new();
+    let (broker, admin) = cluster(&site).await;
+    let till = client(&site, broker.client_address(), TILL).await;
+    let mut subscriptions = Vec::new();
+    for start in ["latest", "earliest", "last:1", "-1h"] {
+        for wait in [Duration::ZERO, Duration::from_millis(50)] {
+            let both = till
+                .subscribe_topics(["orders.*", "prices"])
+                .ordered_within(wait);
+            subscriptions.push(both.from(start.parse().unwrap()).await.unwrap());
+        }
+    }
+    admin.publish("orders.eu", "before").await.unwrap();
+    for both in &mut subscriptions {
+        assert_eq!(both.next().await.unwrap().unwrap().text(), Some("before"));
+    }
+
+    let denial = admin
+        .admin()
+        .change_access()
+        .deny("client/team-a/*", "consume", "orders.eu")
+        .await
+        .unwrap();
+    for both in &mut subscriptions {
+        while both.topics().len() > 1 {
+            tokio::time::timeout(Duration::from_millis(20), both.next())
+                .await
+                .unwrap_err();
+        }
+    }
+    admin.publish("orders.eu", "during").await.unwrap();
+    admin
+        .admin()
+        .change_access()
+        .remove(denial[0].id)
+        .await
+        .unwrap();
+    admin.publish("orders.eu", "after").await.unwrap();
+
+    for both in &mut subscriptions {
+        for expected in ["during", "after"] {
+            assert_eq!(both.next().await.unwrap().unwrap().text(), Some(expected));
+        }
+    }
+}

@@ -118,11 +118,16 @@ impl MergedPartitions {
         self.readers.push(reader);
     }
 
-    /// Forgets the partitions that have ended. The batch that is being read stays the current one.
-    pub(super) fn remove_done(&mut self) {
+    /// Removes and returns the partitions that have ended. The batch that is being read stays the
+    /// current one.
+    pub(super) fn take_done(&mut self) -> Vec<PartitionReader> {
         let before = self.readers.iter().take(self.turn);
         self.turn = before.filter(|reader| !reader.is_done()).count();
-        self.readers.retain(|reader| !reader.is_done());
+        // Only the first partitions of a subscription are waited for.
+        self.starting.clear();
+        self.readers
+            .extract_if(.., |reader| reader.is_done())
+            .collect()
     }
 
     /// Ends all feeds, and drops what was received and not returned.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::{HybridTime, Offset, TopicId};
+use quorate_protocol::{ErrorCode, HybridTime, Offset, TopicId};
 
 use crate::consumer::decode::{BatchReader, RecordOrigin};
 use crate::consumer::order::{SilentPartition, Upcoming};
@@ -27,6 +27,8 @@ pub(super) struct PartitionReader {
     /// How expired records are handled; `None`: they are returned unchanged.
     pub(super) expiry: Option<Expiry>,
     done: bool,
+    /// Whether it has ended because the client may not consume the topic.
+    pub(super) is_refused: bool,
     /// Whether the prefetch knows the partition as blocked.
     is_blocked: bool,
     /// Whether the current batch, decompressed, exceeds the partition's part of the prefetch.
@@ -56,6 +58,7 @@ impl PartitionReader {
             late: false,
             expiry: None,
             done: false,
+            is_refused: false,
             is_blocked: false,
             is_oversized: false,
         }
@@ -64,6 +67,10 @@ impl PartitionReader {
     /// The name of the topic.
     pub(super) const fn topic(&self) -> &Arc<str> {
         &self.topic
+    }
+
+    pub(super) const fn topic_id(&self) -> TopicId {
+        self.topic_id
     }
 
     /// The next record of the current batch. Nearly all records are read here.
@@ -105,6 +112,7 @@ impl PartitionReader {
             Some(QueueItem::Done) => self.done = true,
             Some(QueueItem::Failed(error)) => {
                 self.done = true;
+                self.is_refused = error.code() == ErrorCode::AUTHORIZATION_FAILED;
                 return Some(error_item(error));
             }
             Some(QueueItem::Skipped(next)) => self.position = Some(next),

@@ -1,5 +1,6 @@
 //! Subscriptions to several topics, also to those that are created later.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{IntoFuture, poll_fn};
@@ -9,7 +10,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
-use quorate_protocol::{ErrorCode, TopicId, TopicInfo, TopicPatterns, is_pattern};
+use quorate_protocol::internal::micros;
+use quorate_protocol::{ErrorCode, PartitionId, TopicId, TopicInfo, TopicPatterns, is_pattern};
 use tokio::time::timeout;
 
 use crate::client_handle::ClientHandle;
@@ -21,6 +23,7 @@ use crate::error::{Error, Result};
 use crate::position::{End, Start};
 use crate::record::Record;
 use crate::runtime::any_executor::on_any_executor;
+use crate::runtime::clock::time_of;
 use crate::runtime::timers::Timers;
 use crate::topology::FollowedPatterns;
 
@@ -118,7 +121,8 @@ impl SubscribeTopics {
             handle: Arc::clone(&self.handle),
             patterns,
             topics: BTreeMap::new(),
-            refused: BTreeMap::new(),
+            retry_at: None,
+            expected: self.patterns.iter().cloned().collect(),
             seen: None,
             is_full: false,
             has_failed: false,
@@ -147,9 +151,10 @@ impl IntoFuture for SubscribeTopics {
 /// resumes without gaps or duplicates.
 ///
 /// A topic that is created later is read from its first record; a deleted one is dropped without an
-/// error. A topic that this client is not authorized to consume is skipped until it is. A
-/// subscription has at most 1,024 partitions. If more match later, an error says so once, and new
-/// topics are left out until they fit. Dropping the subscription ends it.
+/// error. A topic that this client is not authorized to consume is skipped until it is, and then
+/// continues where it has stopped. A subscription has at most 1,024 partitions. If more match
+/// later, an error says so once, and new topics are left out until they fit. Dropping the
+/// subscription ends it.
 ///
 /// ```no_run
 /// # async fn follow(client: quorate::Client) -> quorate::Result<()> {
@@ -167,8 +172,10 @@ pub struct TopicsSubscription {
     patterns: TopicPatterns,
     merged: MergedPartitions,
     topics: BTreeMap<TopicId, Followed>,
-    /// Topics that this client may not consume.
-    refused: BTreeMap<TopicId, Refused>,
+    /// When the partitions are tried again that this client may not consume.
+    retry_at: Option<Duration>,
+    /// The topics whose next refusal gets a warning: those that were named, or were being read.
+    expected: BTreeSet<String>,
     /// The version of the topology that was compared last.
     seen: Option<u64>,
     /// Whether more partitions match than one subscription may have.
@@ -178,21 +185,42 @@ pub struct TopicsSubscription {
     _followed: FollowedPatterns,
 }
 
-/// A topic of the subscription.
+/// The partitions of one topic that are followed, or refused.
+type Followed = BTreeMap<PartitionId, PartitionStart>;
+
+/// Where the next feed of a partition starts. Resolving the application's start a second time would
+/// skip or repeat records.
 #[derive(Debug, Clone, Copy)]
-struct Followed {
-    /// How many partitions are followed.
-    partitions: usize,
-    /// Where the first ones started.
+struct PartitionStart {
     start: Start,
+    /// The Unix time in microseconds at which the last feed has begun.
+    begun_us: u64,
+    is_refused: bool,
 }
 
-/// A topic that is left out because this client may not consume it.
-#[derive(Debug, Clone, Copy)]
-struct Refused {
-    /// When to try again.
-    until: Duration,
-    start: Start,
+impl PartitionStart {
+    fn new(start: Start, now_us: u64) -> Self {
+        let start = match start {
+            Start::Ago(ago) => Start::Time(time_of(now_us.saturating_sub(micros(ago)))),
+            start => start,
+        };
+        Self {
+            start,
+            begun_us: now_us,
+            is_refused: false,
+        }
+    }
+
+    /// The start of the feed that follows a refusal.
+    fn resume(&mut self, now_us: u64) -> Start {
+        self.is_refused = false;
+        let refused_us = std::mem::replace(&mut self.begun_us, now_us);
+        match self.start {
+            // The permission may have come just after the refusal.
+            Start::Latest => Start::Time(time_of(refused_us)),
+            start => start,
+        }
+    }
 }
 
 impl TopicsSubscription {
@@ -311,7 +339,7 @@ impl TopicsSubscription {
             return;
         }
         let version = topology.version();
-        let due = self.refused.values().any(|refused| refused.until <= now);
+        let due = self.retry_at.is_some_and(|time| time <= now);
         if self.seen.replace(version) == Some(version) && !due {
             return;
         }
@@ -329,70 +357,82 @@ impl TopicsSubscription {
         } else {
             Start::Earliest
         };
+
+        self.remove_done();
+        self.retry_at.take_if(|_| due);
         for topic in matching {
-            match self.refused.get(&topic.id).copied() {
-                Some(refused) if refused.until > now => {}
-                Some(refused) => {
-                    self.refused.remove(&topic.id);
-                    self.follow(&topic, refused.start);
-                }
-                None => self.follow(&topic, start),
-            }
+            self.follow(&topic, start, due);
         }
-        self.merged.remove_done();
     }
 
-    /// Follows the partitions of a topic that are not followed yet.
-    fn follow(&mut self, topic: &TopicInfo, start: Start) {
-        let followed = self.topics.entry(topic.id).or_insert(Followed {
-            partitions: 0,
-            start,
-        });
-        let known = followed.partitions;
-        followed.partitions = topic.partitions.len().max(known);
+    /// Follows the partitions of a topic that are new, and with `retries` those that were refused.
+    fn follow(&mut self, topic: &TopicInfo, start: Start, retries: bool) {
+        let now_us = self.handle.core.clock.wall_micros();
+        let followed = self.topics.entry(topic.id).or_default();
         let topic_ref = FollowedTopic {
             name: Arc::from(topic.name.as_str()),
             id: topic.id,
         };
-        for info in topic.partitions.iter().skip(known) {
+
+        for info in &topic.partitions {
+            let start = match followed.entry(info.partition) {
+                Entry::Vacant(new) => new.insert(PartitionStart::new(start, now_us)).start,
+                Entry::Occupied(known) if retries && known.get().is_refused => {
+                    known.into_mut().resume(now_us)
+                }
+                Entry::Occupied(_) => continue,
+            };
             self.merged.add(&topic_ref, info.partition, start);
+        }
+    }
+
+    /// Drops the readers that have ended, and keeps the positions of the refused ones.
+    fn remove_done(&mut self) {
+        for reader in self
+            .merged
+            .take_done()
+            .iter()
+            .filter(|reader| reader.is_refused)
+        {
+            let followed = self.topics.get_mut(&reader.topic_id());
+            let Some(known) = followed.and_then(|topic| topic.get_mut(&reader.queue.id)) else {
+                unreachable!("`follow` adds each reader");
+            };
+            known.is_refused = true;
+            self.retry_at
+                .get_or_insert(self.handle.core.clock.monotonic() + REFUSED_FOR);
+
+            if let Some(next) = reader.position() {
+                known.start = Start::Offset(next.get());
+                self.expected.insert(reader.topic().to_string());
+            }
         }
     }
 
     /// Whether an error only means that its topic leaves the subscription.
     fn leaves(&mut self, error: &Error) -> bool {
-        let name = error.topic().map(str::to_owned);
-        let known = name.and_then(|name| self.handle.core.topology.last_known(&name));
-        match error.code() {
-            ErrorCode::UNKNOWN_TOPIC => true,
-            ErrorCode::AUTHORIZATION_FAILED => {
-                if let Some(topic) = known {
-                    let now = self.handle.core.clock.monotonic();
-                    if let Some(followed) = self.topics.remove(&topic.id) {
-                        let until = now + REFUSED_FOR;
-                        let start = followed.start;
-                        self.refused.insert(topic.id, Refused { until, start });
-                    }
-                }
-                true
-            }
-            _ => false,
+        let topic = error.topic();
+        let is_refused = error.code() == ErrorCode::AUTHORIZATION_FAILED;
+        if error.gap().is_some() || !(is_refused || error.code() == ErrorCode::UNKNOWN_TOPIC) {
+            return false;
         }
-    }
 
-    fn try_record(&mut self) -> Option<Result<Record>> {
-        loop {
-            match self.merged.try_record()? {
-                Err(error) if error.gap().is_none() && self.leaves(&error) => {
-                    let topic = error.topic();
-                    tracing::info!(topic, %error, "a topic leaves the subscription");
-                }
-                item => {
-                    self.has_failed = item.is_err() && !self.is_full && self.merged.is_over();
-                    return Some(item);
-                }
-            }
+        // A subscription with an end does not wait for the rest of a topic that it has begun.
+        let mut refused = self
+            .merged
+            .readers
+            .iter()
+            .filter(|reader| reader.is_refused);
+        let is_incomplete = self.merged.options.until != End::Never
+            && refused.any(|reader| reader.position().is_some());
+        self.remove_done();
+
+        if is_refused && topic.is_some_and(|topic| self.expected.remove(topic)) {
+            tracing::warn!(topic, %error, "a topic is left out of the subscription while the client may not consume it");
+        } else {
+            tracing::info!(topic, %error, "a topic leaves the subscription");
         }
+        !is_incomplete
     }
 
     fn is_over(&self) -> bool {
@@ -407,13 +447,21 @@ impl TopicsSubscription {
         self.merged.signals.register(cx.waker());
         // After each batch, because a subscription with a backlog may never have to wait.
         self.follow_new_partitions();
-        if let Some(item) = self.try_record() {
-            return Poll::Ready(Some(item));
+        loop {
+            let item = match self.merged.try_record() {
+                None if self.is_over() => None,
+                None => ready!(self.merged.poll_wait(cx)),
+                item => item,
+            };
+            match &item {
+                Some(Err(error)) if self.leaves(error) => continue,
+                Some(item) => {
+                    self.has_failed = item.is_err() && !self.is_full && self.merged.is_over()
+                }
+                None => {}
+            }
+            return Poll::Ready(item);
         }
-        if self.is_over() {
-            return Poll::Ready(None);
-        }
-        self.merged.poll_wait(cx)
     }
 }
 
