@@ -76,6 +76,8 @@ impl Admin {
 /// `quorate.redrives.DEAD_LETTER_TOPIC`, which is created at first use, stores how far they were
 /// moved.
 ///
+/// A dead letter of a compacted topic is skipped, with a warning, if its key has changed since.
+///
 /// Fails if the group has no dead-letter topic, or a dead letter cannot be read or published; the
 /// error says how many were moved. After a failure, or if the future is dropped, a retry within the
 /// deduplication window of the original topic publishes no dead letter twice.
@@ -108,6 +110,8 @@ fn place(letter: &Record) -> DeadLetterPosition {
 #[derive(Default)]
 struct Redriven {
     letters: usize,
+    /// The dead letters of compacted topics whose keys have changed since.
+    outdated: usize,
     /// By partition, the positions from before a restore or a failover.
     inherited: BTreeMap<u32, DeadLetterPosition>,
     /// The producer for the topic of positions.
@@ -163,6 +167,14 @@ impl RedriveDeadLetters {
                     partly(error, done.letters > 0, &moved)
                 }
             })?;
+        }
+
+        if done.outdated > 0 {
+            let skipped = counted(done.outdated, "dead letter");
+            tracing::warn!(
+                group = name,
+                "skipping {skipped}: a compacted topic has a newer value or a tombstone for the key"
+            );
         }
         Ok(done.letters as u64)
     }
@@ -272,8 +284,14 @@ impl RedriveDeadLetters {
             if self.dry_run {
                 for letter in &page.records {
                     if let Some(origin) = dead_letter::origin(letter, &self.name) {
-                        self.destination(&origin, done).await?;
-                        done.letters += 1;
+                        let (_, original) = self.destination(&origin, done).await?;
+                        if original.settings.is_compacted()
+                            && self.is_outdated(letter, &origin).await?
+                        {
+                            done.outdated += 1;
+                        } else {
+                            done.letters += 1;
+                        }
                     }
                 }
             } else if let Some(last) = page.records.last() {
@@ -326,6 +344,7 @@ impl RedriveDeadLetters {
         for (letter, delivery) in sent {
             match delivery.await {
                 Ok(receipt) => done.letters += usize::from(!receipt.duplicate),
+                Err(error) if error.code() == ErrorCode::PRECONDITION_FAILED => done.outdated += 1,
                 Err(error) => {
                     failure.take_if(|(later, _)| later.offset > letter.offset);
                     failure.get_or_insert((letter, error));
@@ -336,6 +355,19 @@ impl RedriveDeadLetters {
             let at = format!("{}/{}@{}", letter.topic, letter.partition, letter.offset);
             (Some(letter.offset), Err(error.at(at)))
         })
+    }
+
+    /// Predicts the condition with which a dead letter is published to a compacted topic.
+    async fn is_outdated(&self, letter: &Record, origin: &RecordAddress) -> Result<bool> {
+        let key = letter.key.clone().unwrap_or_default();
+        match Get::new(&self.admin.handle, &origin.topic, key).await {
+            Ok(newest) => {
+                Ok(newest.map(|record| record.offset.get()) != unchanged_key(letter, origin))
+            }
+            // The redrive itself needs no permission to read that topic.
+            Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// The original topic of a dead letter, and its producer.
@@ -398,7 +430,9 @@ impl RedriveDeadLetters {
         }
 
         // In a compacted topic, lookups find a key only in the partition of its hash.
-        let copy = if exists && !topic.settings.is_compacted() {
+        let copy = if topic.settings.is_compacted() {
+            copy.expect_newest(unchanged_key(letter, origin))
+        } else if exists {
             copy.partition(origin.partition.get())
         } else {
             copy
@@ -463,6 +497,11 @@ impl RedriveDeadLetters {
         let producer = self.producer(name).await?;
         Ok(done.positions.insert(producer).clone())
     }
+}
+
+/// The newest offset of a dead letter's key if it has not changed. A deleted key has none.
+fn unchanged_key(letter: &Record, origin: &RecordAddress) -> Option<u64> {
+    letter.value.is_some().then_some(origin.offset.get())
 }
 
 /// Dead-letter topics whose long names begin alike may share it: the keys have their ids.
