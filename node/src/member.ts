@@ -53,7 +53,9 @@ const REASON_BYTES_MAX = 1_000;
 const THROTTLED_PAUSE_MS = 200;
 /** How often a member looks for a new token. */
 const TOKEN_CHECK_MS = 500;
-/** How often a member with leases checks that its gateway answers. */
+/** How long the records of a gateway that has died wait in partition order, without leases. */
+const SESSION_MS = 10_000;
+/** How often a member checks that its gateway answers. */
 const SILENCE_CHECK_MS = 1_000;
 /** The gateway ends a connection whose pong takes longer. */
 const BLOCKED_MAX_MS = 30_000;
@@ -125,7 +127,7 @@ export class Member {
     this.#connection = connection;
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
     const leaseMs = connection.reply.lease_ms;
-    const watching = leaseMs === undefined ? undefined : this.#watch(connection.socket, leaseMs);
+    const watching = this.#watch(connection.socket, leaseMs ?? SESSION_MS);
     const extending = this.limits.limitMs > 0 ? this.#extendArriving(connection.socket) : undefined;
 
     try {
@@ -153,7 +155,7 @@ export class Member {
     this.#silentMs = 0;
 
     const look = (): void => {
-      const isSilent = socket.bytesRead === bytesRead && this.#running.size + this.#requests.size > 0;
+      const isSilent = socket.bytesRead === bytesRead;
       this.#silentMs = isSilent ? this.#silentMs + SILENCE_CHECK_MS : 0;
       ({ bytesRead } = socket);
 

@@ -1079,12 +1079,27 @@ test('worker leaves a silent gateway, and aborts its job at the end of the lease
 
   const stop = new AbortController();
   const handler = async (job: Job): Promise<void> => {
-    // Without a job, the member waits 45 s for a silent gateway.
     await once(job.signal, 'abort', { signal: AbortSignal.timeout(30_000) }).finally(() => stop.abort(job.signal.aborted));
     job.signal.throwIfAborted();
   };
   await connect({ gateways: [url] }).run('g', ['t'], handler, { signal: stop.signal });
   assert.equal(stop.signal.reason, true);
+});
+
+test('idle worker leaves a silent gateway, with leases and without', async (t) => {
+  const leaves = async (reply: object): Promise<void> => {
+    const { url, server } = await standIn(t, () => 0);
+    let connections = 0;
+    server.on('upgrade', (_, socket) => serveSocket(socket, [reply]));
+
+    // The connection itself times out after 45 s.
+    const stop = new AbortController();
+    const signal = AbortSignal.any([stop.signal, AbortSignal.timeout(30_000)]);
+    const onConnect = (): void => void (++connections === 2 && stop.abort());
+    await connect({ gateways: [url] }).run('g', ['t'], () => 0, { signal, onConnect });
+    assert.equal(connections, 2);
+  };
+  await Promise.all([leaves({ type: 'ack', lease_ms: 2000 }), leaves({ type: 'ack' })]);
 });
 
 test('gateway of 0.6 is joined without a name', async (t) => {
