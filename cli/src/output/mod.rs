@@ -151,6 +151,11 @@ impl Output {
         }
     }
 
+    /// For the commands that pause a group, and those that copy groups or start to use the copies.
+    pub(crate) fn note_pauses_are_not_copied(&self) {
+        self.note("A paused group runs after a restore, and in a standby. Run `quorate group pause` there before its members connect");
+    }
+
     /// Prints the settings that a consumer inherits from its group. The client logs those that are
     /// ignored.
     pub(crate) fn note_inherited(&self, group: &quorate::Group) {

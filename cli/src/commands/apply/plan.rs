@@ -38,6 +38,8 @@ impl ApplyPlan {
         output: &Output,
     ) -> Result<Self, Failure> {
         let checker = &ChangeChecker::new(file, client).await?;
+        checker.warn_of_kept_topics(output);
+
         let checks = file.definitions.iter().map(|wanted| async move {
             checker
                 .change_for(wanted)
@@ -146,6 +148,32 @@ impl<'a> ChangeChecker<'a> {
                 && DefinitionChange::between(wanted, checker.listed(wanted)).is_some()
         });
         Ok(checker)
+    }
+
+    /// A topic that was taken out of a group's `topics` would otherwise look applied.
+    fn warn_of_kept_topics(&self, output: &Output) {
+        for group in self
+            .file
+            .definitions
+            .iter()
+            .filter(|wanted| wanted.kind == DefinitionKind::Group)
+        {
+            let named = group_topics::names(&group.settings);
+            let consumed = self
+                .consumed
+                .get(&group.name)
+                .into_iter()
+                .flatten()
+                .map(String::as_str);
+            let kept: Vec<_> = consumed.filter(|topic| !named.contains(topic)).collect();
+
+            if group.settings.contains_key(group_topics::SETTING) && !kept.is_empty() {
+                output.remark(
+                    &format!("{group} keeps its position in {}, which `topics` omits", kept.join(", ")),
+                    "a single topic cannot be taken out of a group; name it, or delete the group and create it again",
+                );
+            }
+        }
     }
 
     fn listed(&self, wanted: &Definition) -> Option<Definition> {

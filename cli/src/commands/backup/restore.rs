@@ -280,6 +280,9 @@ async fn restore(
         lacks: &plan.lacks,
     };
     warn_of_idle_groups(&restored, arguments, output);
+    if restored.topics.iter().any(|topic| !topic.groups.is_empty()) {
+        output.note_pauses_are_not_copied();
+    }
     if let Some(name) = &arguments.rename {
         output.remark(
             &format!("result ids include the topic's name, so the records of {name} get new ones, and a group that handles a record again stores its results twice"),
