@@ -899,8 +899,8 @@ quorate_status_t quorate_next_event(struct quorate_client_t *client,
 
 /**
  * Sends a request that needs no permission to any broker. `QUORATE_OK` says that one has answered,
- * not that every partition has a leader. Waits for the answer. With `timeout_ms` -1,
- * `client.request_timeout_ms` is the limit. Call it from any thread, but not from a callback.
+ * not that every partition has a leader. Waits for the answer. `client.request_timeout_ms` limits
+ * each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_TIMEOUT`: no broker has answered.
  * `QUORATE_E_CLOSED`, or the reason why the brokers refuse the client.
@@ -1373,8 +1373,8 @@ quorate_status_t quorate_consumer_close(struct quorate_consumer_t *consumer, int
  * them ("read.partition", "read.from", "read.until", "read.limit", "read.cursor"), and its other
  * sections are ignored. `next_cursor` may be NULL; otherwise it receives the "read.cursor" of the
  * next page, to be freed with `quorate_string_free`, or NULL if this page has reached the end.
- * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
- * any thread, but not from a callback.
+ * Waits for a broker. `client.request_timeout_ms` limits each request, also with a longer
+ * `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_UNKNOWN_PARTITION`,
  * `QUORATE_E_OFFSET_OUT_OF_RANGE`, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why
@@ -1394,9 +1394,9 @@ quorate_status_t quorate_read(struct quorate_client_t *client,
 /**
  * Looks up the newest message of a key in a compacted topic, among all messages that were
  * acknowledged before the call. Free the batch with `quorate_batch_free`; it has one record, or
- * none if the key has no message or is deleted.
- * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
- * any thread, but not from a callback.
+ * none if the key has no message or is deleted. Waits for a broker. `client.request_timeout_ms`
+ * limits each request, also with a longer `timeout_ms`. Call it from any thread, but not from a
+ * callback.
  *
  * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic
  * is not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker
@@ -1879,9 +1879,8 @@ quorate_status_t quorate_requester_open(struct quorate_client_t *client,
 /**
  * Publishes a request to `topic` and returns its reply as a batch of one record. Free the batch
  * with `quorate_batch_free`. The request expires with the time limit, unless the message has
- * `expires_at_us`.
- * Waits for the reply. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * `expires_at_us`. Waits for the reply. `client.request_timeout_ms` limits each request, also with
+ * a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*out` NULL: those of `quorate_publish`. `QUORATE_E_WAIT_TIMEOUT`, or
  * `QUORATE_E_TIMEOUT` with `timeout_ms` -1: no reply has arrived; the request may have been
@@ -1928,9 +1927,9 @@ quorate_status_t quorate_requester_close(struct quorate_requester_t *requester);
 /**
  * Creates a topic. If `config` is NULL, the client's `topic.*` options apply; otherwise the
  * `topic.*` options of `config` override them, such as "topic.partitions" or
- * "topic.retention_bytes", and its other sections are ignored.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * "topic.retention_bytes", and its other sections are ignored. Waits for the cluster.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_ALREADY_EXISTS`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
  * the reason why no broker answered. If `quorate_last_error_outcome()` is
@@ -1949,9 +1948,9 @@ quorate_status_t quorate_topic_create(struct quorate_client_t *client,
  * Changes the `topic.*` options of a topic that `config` names, such as "topic.retention_time_ms",
  * and nothing else. If `dry_run` is not 0, the change is only checked. If `json` is not NULL, it
  * receives the settings and the side effects of the change, for example which records it deletes,
- * in the format of `quorate topic set --json`. Free it with `quorate_string_free`.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * in the format of `quorate topic set --json`. Free it with `quorate_string_free`. Waits for the
+ * cluster. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call
+ * it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if
  * `config` names no option of a topic, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
@@ -1972,9 +1971,9 @@ quorate_status_t quorate_topic_alter(struct quorate_client_t *client,
  * Deletes the records of a topic before a position such as "-30d" or "offset:1000"; "latest"
  * deletes all. `partition` -1: in all partitions. If `dry_run` is not 0, nothing is deleted. If
  * `json` is not NULL, it receives the deleted offsets in the format of `quorate topic
- * delete-records --json`. Free it with `quorate_string_free`.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * delete-records --json`. Free it with `quorate_string_free`. Waits for the cluster.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if the
  * topic is compacted, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some records
@@ -1993,9 +1992,8 @@ quorate_status_t quorate_topic_delete_records(struct quorate_client_t *client,
                                               char **json);
 
 /**
- * Deletes a topic with all its records.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * Deletes a topic with all its records. Waits for the cluster. `client.request_timeout_ms` limits
+ * each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
  * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have
@@ -2010,9 +2008,8 @@ quorate_status_t quorate_topic_delete(struct quorate_client_t *client,
 
 /**
  * Returns all topics in `*json`, in the format of `quorate topic list --json`. Free it with
- * `quorate_string_free`.
- * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
- * any thread, but not from a callback.
+ * `quorate_string_free`. Waits for a broker. `client.request_timeout_ms` limits each request, also
+ * with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *
@@ -2025,9 +2022,8 @@ quorate_status_t quorate_topic_list(struct quorate_client_t *client,
 
 /**
  * Returns a topic and its partitions in `*json`, in the format of `quorate topic describe --json`.
- * Free it with `quorate_string_free`.
- * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
- * any thread, but not from a callback.
+ * Free it with `quorate_string_free`. Waits for a broker. `client.request_timeout_ms` limits each
+ * request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
  * why no broker answered.
@@ -2042,9 +2038,8 @@ quorate_status_t quorate_topic_describe(struct quorate_client_t *client,
 
 /**
  * Returns the status of the cluster in `*json`, in the format of `quorate cluster status --json`.
- * Free it with `quorate_string_free`.
- * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
- * any thread, but not from a callback.
+ * Free it with `quorate_string_free`. Waits for a broker. `client.request_timeout_ms` limits each
+ * request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_AUTHORIZATION_FAILED`, `QUORATE_E_WAIT_TIMEOUT`, or the
  * reason why no broker answered.
@@ -2058,9 +2053,8 @@ quorate_status_t quorate_cluster_status(struct quorate_client_t *client,
 
 /**
  * Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
- * with `quorate_string_free`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * with `quorate_string_free`. Waits for the brokers. `client.request_timeout_ms` limits each
+ * request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *
@@ -2073,9 +2067,9 @@ quorate_status_t quorate_group_list(struct quorate_client_t *client,
 
 /**
  * Returns the members of a consumer group and its position in each partition in `*json`, in the
- * format of `quorate group describe --json`. Free it with `quorate_string_free`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * format of `quorate group describe --json`. Free it with `quorate_string_free`. Waits for the
+ * brokers. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call
+ * it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
  * why no broker answered.
@@ -2092,9 +2086,9 @@ quorate_status_t quorate_group_describe(struct quorate_client_t *client,
  * Creates a consumer group before its first member joins, with the `group.*` options of `config`
  * that all members share, such as "group.order". `config` may be NULL. A group that exists with
  * these settings is left as it is. If `json` is not NULL, it receives the settings in the format
- * of `quorate group create --json`. Free it with `quorate_string_free`.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * of `quorate group create --json`. Free it with `quorate_string_free`. Waits for the cluster.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has other settings;
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -2113,9 +2107,9 @@ quorate_status_t quorate_group_create(struct quorate_client_t *client,
  * Changes the settings of a consumer group that `config` names, such as
  * "group.retry_attempts_max". Connected members continue with the new ones. "group.order" and
  * "group.from" cannot change. If `json` is not NULL, it receives the settings in the format of
- * `quorate group set --json`. Free it with `quorate_string_free`.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * `quorate group set --json`. Free it with `quorate_string_free`. Waits for the cluster.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`,
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -2133,9 +2127,8 @@ quorate_status_t quorate_group_alter(struct quorate_client_t *client,
 /**
  * Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
  * `quorate group parked --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
- * all topics.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * all topics. Waits for the brokers. `client.request_timeout_ms` limits each request, also with a
+ * longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -2150,11 +2143,10 @@ quorate_status_t quorate_group_aside(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Redelivers the parked records of a consumer group. If `topic` is NULL, those of all
- * topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives
- * their number.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * Redelivers the parked records of a consumer group. If `topic` is NULL, those of all topics. If
+ * `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives their number.
+ * Waits for the brokers. `client.request_timeout_ms` limits each request, also with a longer
+ * `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the
  * reason why no broker answered. Some records may be delivered again; the call can be repeated.
@@ -2172,9 +2164,9 @@ quorate_status_t quorate_group_redrive(struct quorate_client_t *client,
 
 /**
  * Pauses a consumer group for `time_ms`, or with -1 until `quorate_group_resume`. Running jobs
- * finish, the brokers give out no further ones, and no attempt is used.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * finish, the brokers give out no further ones, and no attempt is used. Waits for the cluster.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
  * the reason why no broker answered. The call can be repeated.
@@ -2188,9 +2180,8 @@ quorate_status_t quorate_group_pause(struct quorate_client_t *client,
                                      int32_t timeout_ms);
 
 /**
- * Ends the pause of a consumer group.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * Ends the pause of a consumer group. Waits for the cluster. `client.request_timeout_ms` limits
+ * each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
  * the reason why no broker answered. The call can be repeated.
@@ -2203,9 +2194,9 @@ quorate_status_t quorate_group_resume(struct quorate_client_t *client,
                                       int32_t timeout_ms);
 
 /**
- * Deletes a consumer group and its positions. Its members stop with an error.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * Deletes a consumer group and its positions. Its members stop with an error. Waits for the
+ * cluster. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call
+ * it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
  * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the group may have
@@ -2223,9 +2214,8 @@ quorate_status_t quorate_group_delete(struct quorate_client_t *client,
  * format of `quorate group jobs --json`. Free it with `quorate_string_free`. `states` selects from
  * "running,retrying,delayed,parked", and `after` is the field `next` of the previous page. These
  * two and `topic` may be NULL. A `limit` of 0 selects 100. If the result lacks some partitions,
- * its field `incomplete` says why.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
- * request. Call it from any thread, but not from a callback.
+ * its field `incomplete` says why. Waits for the brokers. `client.request_timeout_ms` limits each
+ * request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -2245,9 +2235,9 @@ quorate_status_t quorate_group_jobs(struct quorate_client_t *client,
 /**
  * Makes an unfinished record of a consumer group, such as "jobs/0@17", due now. A running record
  * is taken from its member, whose handler is not interrupted. If `json` is not NULL, it receives
- * an object whose field `was` is the earlier state. Free it with `quorate_string_free`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
- * request. Call it from any thread, but not from a callback.
+ * an object whose field `was` is the earlier state. Free it with `quorate_string_free`. Waits for
+ * the brokers. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`.
+ * Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_PRECONDITION_FAILED`: the record is done or not stored;
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_LEADER_UNKNOWN`,
@@ -2265,9 +2255,9 @@ quorate_status_t quorate_group_retry_job(struct quorate_client_t *client,
 
 /**
  * Marks an unfinished record of a consumer group as done, so that it gets no further attempt. The
- * arguments and the result are those of `quorate_group_retry_job`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
- * request. Call it from any thread, but not from a callback.
+ * arguments and the result are those of `quorate_group_retry_job`. Waits for the brokers.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors: those of `quorate_group_retry_job`.
  *
@@ -2285,12 +2275,11 @@ quorate_status_t quorate_group_finish_job(struct quorate_client_t *client,
  * Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
  * "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
  * positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
- * changed. If `json` is not NULL, it receives the old and new positions, in the format of
- * `quorate group reset --json`, to be freed with `quorate_string_free`.
- * All records before the position count as done, also parked and delayed ones; the JSON counts
- * them.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * changed. If `json` is not NULL, it receives the old and new positions, in the format of `quorate
+ * group reset --json`, to be freed with `quorate_string_free`. All records before the position
+ * count as done, also parked and delayed ones; the JSON counts them. Waits for the brokers.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
@@ -2311,9 +2300,8 @@ quorate_status_t quorate_group_reset(struct quorate_client_t *client,
 
 /**
  * Like `quorate_group_reset`, for one partition of `topic`. `partition` -1: all partitions. Free
- * `*json` with `quorate_string_free`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * `*json` with `quorate_string_free`. Waits for the brokers. `client.request_timeout_ms` limits
+ * each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
@@ -2336,9 +2324,9 @@ quorate_status_t quorate_group_reset_partition(struct quorate_client_t *client,
 /**
  * Delivers the records from `start` on again. Unlike a reset, it gives up nothing: earlier records
  * stay waiting, delayed or parked. The arguments are those of `quorate_group_reset_partition`.
- * Needs feature level 6. Free `*json` with `quorate_string_free`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
+ * Needs feature level 6. Free `*json` with `quorate_string_free`. Waits for the brokers.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
@@ -2361,9 +2349,9 @@ quorate_status_t quorate_group_replay(struct quorate_client_t *client,
 /**
  * As `quorate_group_aside`, with up to `limit` records (at most 1,024, which 0 selects) after the
  * record `after`, such as "jobs/0@17". If `after` is NULL, from the first. The field `next` of the
- * result is `after` for the next page, or null.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
- * request. Call it from any thread, but not from a callback.
+ * result is `after` for the next page, or null. Waits for the brokers. `client.request_timeout_ms`
+ * limits each request, also with a longer `timeout_ms`. Call it from any thread, but not from a
+ * callback.
  *
  * Errors, with `*json` NULL: as for `quorate_group_aside`, and `QUORATE_E_INVALID_ARGUMENT`.
  *
@@ -2380,10 +2368,10 @@ quorate_status_t quorate_group_aside_page(struct quorate_client_t *client,
                                           char **json);
 
 /**
- * Marks parked records of a consumer group as done. `records` names them, separated by
- * commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
- * request. Call it from any thread, but not from a callback.
+ * Marks parked records of a consumer group as done. `records` names them, separated by commas:
+ * "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number. Waits for the brokers.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not parked, and none was dropped;
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
@@ -2402,11 +2390,10 @@ quorate_status_t quorate_group_drop(struct quorate_client_t *client,
 /**
  * Publishes the dead letters of a consumer group to the topics that they came from, each once.
  * Other groups skip the copies. Subscribers get them, and so do members with a client of version
- * 0.6 or older, and groups of a compacted topic.
- * If `dry_run` is not 0, they are only counted.
- * If `count` is not NULL, it receives their number.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
- * request. Call it from any thread, but not from a callback.
+ * 0.6 or older, and groups of a compacted topic. If `dry_run` is not 0, they are only counted. If
+ * `count` is not NULL, it receives their number. Waits for the brokers.
+ * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+ * any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
  * topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some

@@ -20,9 +20,9 @@ fn existence_hint(topic: &str, action: &str) -> String {
 
 /// Creates a topic. If `config` is NULL, the client's `topic.*` options apply; otherwise the
 /// `topic.*` options of `config` override them, such as "topic.partitions" or
-/// "topic.retention_bytes", and its other sections are ignored.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// "topic.retention_bytes", and its other sections are ignored. Waits for the cluster.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_ALREADY_EXISTS`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
 /// the reason why no broker answered. If `quorate_last_error_outcome()` is
@@ -54,9 +54,9 @@ pub unsafe extern "C" fn quorate_topic_create(
 /// Changes the `topic.*` options of a topic that `config` names, such as "topic.retention_time_ms",
 /// and nothing else. If `dry_run` is not 0, the change is only checked. If `json` is not NULL, it
 /// receives the settings and the side effects of the change, for example which records it deletes,
-/// in the format of `quorate topic set --json`. Free it with `quorate_string_free`.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// in the format of `quorate topic set --json`. Free it with `quorate_string_free`. Waits for the
+/// cluster. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call
+/// it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if
 /// `config` names no option of a topic, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
@@ -102,9 +102,9 @@ pub unsafe extern "C" fn quorate_topic_alter(
 /// Deletes the records of a topic before a position such as "-30d" or "offset:1000"; "latest"
 /// deletes all. `partition` -1: in all partitions. If `dry_run` is not 0, nothing is deleted. If
 /// `json` is not NULL, it receives the deleted offsets in the format of `quorate topic
-/// delete-records --json`. Free it with `quorate_string_free`.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// delete-records --json`. Free it with `quorate_string_free`. Waits for the cluster.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if the
 /// topic is compacted, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some records
@@ -148,9 +148,8 @@ pub unsafe extern "C" fn quorate_topic_delete_records(
     })
 }
 
-/// Deletes a topic with all its records.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// Deletes a topic with all its records. Waits for the cluster. `client.request_timeout_ms` limits
+/// each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
 /// answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have
@@ -175,9 +174,8 @@ pub unsafe extern "C" fn quorate_topic_delete(
 }
 
 /// Returns all topics in `*json`, in the format of `quorate topic list --json`. Free it with
-/// `quorate_string_free`.
-/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
-/// any thread, but not from a callback.
+/// `quorate_string_free`. Waits for a broker. `client.request_timeout_ms` limits each request, also
+/// with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
 ///
@@ -201,9 +199,8 @@ pub unsafe extern "C" fn quorate_topic_list(
 }
 
 /// Returns a topic and its partitions in `*json`, in the format of `quorate topic describe --json`.
-/// Free it with `quorate_string_free`.
-/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
-/// any thread, but not from a callback.
+/// Free it with `quorate_string_free`. Waits for a broker. `client.request_timeout_ms` limits each
+/// request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
 /// why no broker answered.
@@ -229,9 +226,8 @@ pub unsafe extern "C" fn quorate_topic_describe(
 }
 
 /// Returns the status of the cluster in `*json`, in the format of `quorate cluster status --json`.
-/// Free it with `quorate_string_free`.
-/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
-/// any thread, but not from a callback.
+/// Free it with `quorate_string_free`. Waits for a broker. `client.request_timeout_ms` limits each
+/// request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_AUTHORIZATION_FAILED`, `QUORATE_E_WAIT_TIMEOUT`, or the
 /// reason why no broker answered.

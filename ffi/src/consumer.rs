@@ -482,8 +482,8 @@ pub(crate) fn free_consumer(
 /// them ("read.partition", "read.from", "read.until", "read.limit", "read.cursor"), and its other
 /// sections are ignored. `next_cursor` may be NULL; otherwise it receives the "read.cursor" of the
 /// next page, to be freed with `quorate_string_free`, or NULL if this page has reached the end.
-/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
-/// any thread, but not from a callback.
+/// Waits for a broker. `client.request_timeout_ms` limits each request, also with a longer
+/// `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_UNKNOWN_PARTITION`,
 /// `QUORATE_E_OFFSET_OUT_OF_RANGE`, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why
@@ -534,9 +534,9 @@ pub unsafe extern "C" fn quorate_read(
 
 /// Looks up the newest message of a key in a compacted topic, among all messages that were
 /// acknowledged before the call. Free the batch with `quorate_batch_free`; it has one record, or
-/// none if the key has no message or is deleted.
-/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
-/// any thread, but not from a callback.
+/// none if the key has no message or is deleted. Waits for a broker. `client.request_timeout_ms`
+/// limits each request, also with a longer `timeout_ms`. Call it from any thread, but not from a
+/// callback.
 ///
 /// Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic
 /// is not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker

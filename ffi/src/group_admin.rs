@@ -17,9 +17,8 @@ use crate::strings::write_json;
 use crate::{admin_call, boundary, call, settings};
 
 /// Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
-/// with `quorate_string_free`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// with `quorate_string_free`. Waits for the brokers. `client.request_timeout_ms` limits each
+/// request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
 ///
@@ -43,9 +42,9 @@ pub unsafe extern "C" fn quorate_group_list(
 }
 
 /// Returns the members of a consumer group and its position in each partition in `*json`, in the
-/// format of `quorate group describe --json`. Free it with `quorate_string_free`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// format of `quorate group describe --json`. Free it with `quorate_string_free`. Waits for the
+/// brokers. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call
+/// it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
 /// why no broker answered.
@@ -97,9 +96,9 @@ unsafe fn configure(
 /// Creates a consumer group before its first member joins, with the `group.*` options of `config`
 /// that all members share, such as "group.order". `config` may be NULL. A group that exists with
 /// these settings is left as it is. If `json` is not NULL, it receives the settings in the format
-/// of `quorate group create --json`. Free it with `quorate_string_free`.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// of `quorate group create --json`. Free it with `quorate_string_free`. Waits for the cluster.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has other settings;
 /// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -122,9 +121,9 @@ pub unsafe extern "C" fn quorate_group_create(
 /// Changes the settings of a consumer group that `config` names, such as
 /// "group.retry_attempts_max". Connected members continue with the new ones. "group.order" and
 /// "group.from" cannot change. If `json` is not NULL, it receives the settings in the format of
-/// `quorate group set --json`. Free it with `quorate_string_free`.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// `quorate group set --json`. Free it with `quorate_string_free`. Waits for the cluster.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`,
 /// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -146,9 +145,8 @@ pub unsafe extern "C" fn quorate_group_alter(
 
 /// Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
 /// `quorate group parked --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
-/// all topics.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// all topics. Waits for the brokers. `client.request_timeout_ms` limits each request, also with a
+/// longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -167,11 +165,10 @@ pub unsafe extern "C" fn quorate_group_aside(
     unsafe { quorate_group_aside_page(client, group, topic, std::ptr::null(), 0, timeout_ms, json) }
 }
 
-/// Redelivers the parked records of a consumer group. If `topic` is NULL, those of all
-/// topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives
-/// their number.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// Redelivers the parked records of a consumer group. If `topic` is NULL, those of all topics. If
+/// `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives their number.
+/// Waits for the brokers. `client.request_timeout_ms` limits each request, also with a longer
+/// `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the
 /// reason why no broker answered. Some records may be delivered again; the call can be repeated.
@@ -209,9 +206,9 @@ pub unsafe extern "C" fn quorate_group_redrive(
 }
 
 /// Pauses a consumer group for `time_ms`, or with -1 until `quorate_group_resume`. Running jobs
-/// finish, the brokers give out no further ones, and no attempt is used.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// finish, the brokers give out no further ones, and no attempt is used. Waits for the cluster.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
 /// the reason why no broker answered. The call can be repeated.
@@ -241,9 +238,8 @@ pub unsafe extern "C" fn quorate_group_pause(
     })
 }
 
-/// Ends the pause of a consumer group.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// Ends the pause of a consumer group. Waits for the cluster. `client.request_timeout_ms` limits
+/// each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
 /// the reason why no broker answered. The call can be repeated.
@@ -267,9 +263,9 @@ pub unsafe extern "C" fn quorate_group_resume(
     })
 }
 
-/// Deletes a consumer group and its positions. Its members stop with an error.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// Deletes a consumer group and its positions. Its members stop with an error. Waits for the
+/// cluster. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call
+/// it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
 /// answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the group may have

@@ -22,9 +22,8 @@ fn parsed<T: FromStr<Err = String>>(text: &str) -> Result<T, Failure> {
 /// format of `quorate group jobs --json`. Free it with `quorate_string_free`. `states` selects from
 /// "running,retrying,delayed,parked", and `after` is the field `next` of the previous page. These
 /// two and `topic` may be NULL. A `limit` of 0 selects 100. If the result lacks some partitions,
-/// its field `incomplete` says why.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
-/// request. Call it from any thread, but not from a callback.
+/// its field `incomplete` says why. Waits for the brokers. `client.request_timeout_ms` limits each
+/// request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
@@ -71,9 +70,9 @@ pub unsafe extern "C" fn quorate_group_jobs(
 
 /// Makes an unfinished record of a consumer group, such as "jobs/0@17", due now. A running record
 /// is taken from its member, whose handler is not interrupted. If `json` is not NULL, it receives
-/// an object whose field `was` is the earlier state. Free it with `quorate_string_free`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
-/// request. Call it from any thread, but not from a callback.
+/// an object whose field `was` is the earlier state. Free it with `quorate_string_free`. Waits for
+/// the brokers. `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`.
+/// Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_PRECONDITION_FAILED`: the record is done or not stored;
 /// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_LEADER_UNKNOWN`,
@@ -108,9 +107,9 @@ pub unsafe extern "C" fn quorate_group_retry_job(
 }
 
 /// Marks an unfinished record of a consumer group as done, so that it gets no further attempt. The
-/// arguments and the result are those of `quorate_group_retry_job`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
-/// request. Call it from any thread, but not from a callback.
+/// arguments and the result are those of `quorate_group_retry_job`. Waits for the brokers.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors: those of `quorate_group_retry_job`.
 ///

@@ -14,12 +14,11 @@ use crate::{admin_call, boundary};
 /// Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
 /// "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
 /// positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
-/// changed. If `json` is not NULL, it receives the old and new positions, in the format of
-/// `quorate group reset --json`, to be freed with `quorate_string_free`.
-/// All records before the position count as done, also parked and delayed ones; the JSON counts
-/// them.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// changed. If `json` is not NULL, it receives the old and new positions, in the format of `quorate
+/// group reset --json`, to be freed with `quorate_string_free`. All records before the position
+/// count as done, also parked and delayed ones; the JSON counts them. Waits for the brokers.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
@@ -51,9 +50,8 @@ pub unsafe extern "C" fn quorate_group_reset(
 }
 
 /// Like `quorate_group_reset`, for one partition of `topic`. `partition` -1: all partitions. Free
-/// `*json` with `quorate_string_free`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// `*json` with `quorate_string_free`. Waits for the brokers. `client.request_timeout_ms` limits
+/// each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
@@ -87,9 +85,9 @@ pub unsafe extern "C" fn quorate_group_reset_partition(
 
 /// Delivers the records from `start` on again. Unlike a reset, it gives up nothing: earlier records
 /// stay waiting, delayed or parked. The arguments are those of `quorate_group_reset_partition`.
-/// Needs feature level 6. Free `*json` with `quorate_string_free`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
+/// Needs feature level 6. Free `*json` with `quorate_string_free`. Waits for the brokers.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,

@@ -30,9 +30,9 @@ pub(crate) fn write_count(
 
 /// As `quorate_group_aside`, with up to `limit` records (at most 1,024, which 0 selects) after the
 /// record `after`, such as "jobs/0@17". If `after` is NULL, from the first. The field `next` of the
-/// result is `after` for the next page, or null.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
-/// request. Call it from any thread, but not from a callback.
+/// result is `after` for the next page, or null. Waits for the brokers. `client.request_timeout_ms`
+/// limits each request, also with a longer `timeout_ms`. Call it from any thread, but not from a
+/// callback.
 ///
 /// Errors, with `*json` NULL: as for `quorate_group_aside`, and `QUORATE_E_INVALID_ARGUMENT`.
 ///
@@ -74,10 +74,10 @@ pub unsafe extern "C" fn quorate_group_aside_page(
     })
 }
 
-/// Marks parked records of a consumer group as done. `records` names them, separated by
-/// commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
-/// request. Call it from any thread, but not from a callback.
+/// Marks parked records of a consumer group as done. `records` names them, separated by commas:
+/// "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number. Waits for the brokers.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not parked, and none was dropped;
 /// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
@@ -111,11 +111,10 @@ pub unsafe extern "C" fn quorate_group_drop(
 
 /// Publishes the dead letters of a consumer group to the topics that they came from, each once.
 /// Other groups skip the copies. Subscribers get them, and so do members with a client of version
-/// 0.6 or older, and groups of a compacted topic.
-/// If `dry_run` is not 0, they are only counted.
-/// If `count` is not NULL, it receives their number.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
-/// request. Call it from any thread, but not from a callback.
+/// 0.6 or older, and groups of a compacted topic. If `dry_run` is not 0, they are only counted. If
+/// `count` is not NULL, it receives their number. Waits for the brokers.
+/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
+/// any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
 /// topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some

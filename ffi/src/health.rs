@@ -12,8 +12,8 @@ use crate::failure::Failure;
 use crate::{boundary, call};
 
 /// Sends a request that needs no permission to any broker. `QUORATE_OK` says that one has answered,
-/// not that every partition has a leader. Waits for the answer. With `timeout_ms` -1,
-/// `client.request_timeout_ms` is the limit. Call it from any thread, but not from a callback.
+/// not that every partition has a leader. Waits for the answer. `client.request_timeout_ms` limits
+/// each request, also with a longer `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_TIMEOUT`: no broker has answered.
 /// `QUORATE_E_CLOSED`, or the reason why the brokers refuse the client.

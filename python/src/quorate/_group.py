@@ -353,7 +353,10 @@ class Group(ClientResource):
             task.result()
 
     def stop(self) -> None:
-        """Ends the iteration, and `run` once its running handlers return. Thread-safe."""
+        """Ends the iteration, and `run` once its running handlers return. Thread-safe.
+
+        The member stays stopped: a later `run` returns at once. Join again for more records.
+        """
         self._refuse_if_inherited()
         # The member may be about to join.
         self._stopped = True

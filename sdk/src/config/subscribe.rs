@@ -115,7 +115,7 @@ impl SubscribeOptions {
         OptionKey::new(
             "on_truncated",
             "error",
-            "if the start is no longer in the log: `error`, or continue at `earliest` or `latest`",
+            "if the start is no longer in the log: `error`, or report a gap and continue at `earliest` or `latest`",
         ),
         OptionKey::new(
             "when_slow",
