@@ -75,6 +75,16 @@ pub struct MemberWorker {
     pub resumes: bool,
 }
 
+/// How the member of a work queue handles its records. It comes before the demand that it applies
+/// to, and needs `FEATURE_MEMBER_STATE`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberState {
+    /// No record reaches a worker before its lease is stored. This never changes.
+    pub stores_leases: bool,
+    /// The application has enough work, so it gets no retries that yield to other jobs.
+    pub is_occupied: bool,
+}
+
 wire_code! {
     /// When the time of a stored lease begins, and what its expiry means.
     HoldMode(u16) {
@@ -85,6 +95,8 @@ wire_code! {
         KEEP = 2,
         /// The worker of a kept record has another connection, so the time begins again now.
         RESUME = 3,
+        /// As `TAKE`, for a worker that gets several records at once. Needs `FEATURE_MEMBER_STATE`.
+        TAKE_SEVERAL = 4,
     }
 }
 
@@ -115,6 +127,7 @@ messages! {
     DeliveryNumbers: DELIVERY_NUMBERS v 1,
     MemberWorker: MEMBER_WORKER v 1,
     ReceiptsFailed: RECEIPTS_FAILED v 1,
+    MemberState: MEMBER_STATE v 1,
 }
 
 bodies! {

@@ -15,7 +15,7 @@ pub const PROTOCOL_VERSION: u16 = 1;
 
 /// The feature levels that this build supports. The level of a cluster says which metadata
 /// commands, control records and checkpoints its brokers may write.
-pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=7;
+pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=8;
 
 /// The bit in `features` of a broker that renews certificates, and of a client that asks for it.
 pub const FEATURE_CERTIFICATES: u64 = 1;
@@ -60,6 +60,11 @@ pub const FEATURE_JOBS: u64 = 4096;
 /// `DeliveryNumbers`, `MemberWorker` and `ReceiptsFailed`, and the request `ANSWER_DELIVERIES`.
 #[doc(hidden)]
 pub const FEATURE_DELIVERIES: u64 = 8192;
+
+/// The bit in `features` of a broker or client that knows the frame `MemberState`, the lease
+/// `TAKE_SEVERAL` and the request `PARK_JOB`.
+#[doc(hidden)]
+pub const FEATURE_MEMBER_STATE: u64 = 16_384;
 
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";

@@ -123,6 +123,9 @@ wire_code! {
         MEMBER_WORKER = 0x67,
         /// Handlers in other processes have failed with records of a member.
         RECEIPTS_FAILED = 0x68,
+        /// How the member of a work queue handles its records.
+        #[doc(hidden)]
+        MEMBER_STATE = 0x69,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -108,7 +108,7 @@ pub use copy::{
 pub use debug::{DebugPart, DebugText, GetDebugReport};
 #[doc(hidden)]
 pub use deliveries::{
-    AnswerDeliveries, DeliveriesAnswered, DeliveryNumbers, HoldMode, MemberWorker,
+    AnswerDeliveries, DeliveriesAnswered, DeliveryNumbers, HoldMode, MemberState, MemberWorker,
     NumberDeliveries, ReceiptsFailed, RemoteWorker, delivery_id, delivery_number, is_delivery_of,
 };
 pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
@@ -136,8 +136,8 @@ pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStar
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
     FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_LEVELS,
-    FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck,
-    HelloReject, PROTOCOL_VERSION,
+    FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
+    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{

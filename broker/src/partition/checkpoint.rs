@@ -362,6 +362,7 @@ mod tests {
             member: Default::default(),
             length_ms: u64::MAX,
             is_timed: false,
+            has_neighbours: false,
             worker: Some((quorate_protocol::Text::clipped(&long), worker)),
         };
         let offsets = (u64::MAX - 34..u64::MAX).map(Offset::new);

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::JobState::{Delayed, Parked, Retrying, Running, Waiting};
 use quorate::{
-    Client, ErrorCode, Job, JobPage, JobQuery, JobState, Message, Outcome, RecordAddress,
+    Client, ErrorCode, Job, JobPage, JobQuery, JobState, Message, Outcome, RecordAddress, Storage,
 };
 use quorate_broker::InitMode;
 use quorate_certs::Role;
@@ -383,5 +383,108 @@ async fn monitor_sees_no_contents_and_changes_need_level_six() {
         assert_eq!(hidden, [is_hidden; 4]);
         let refused = viewer.admin().finish_job("none", &at(0)).await;
         assert_eq!(refused.unwrap_err().code(), refusal);
+    }
+}
+
+#[quorate_tests::test]
+async fn job_is_not_owned_after_an_operator_has_taken_it() {
+    for order in ["partition", "none", "key"] {
+        let site = Site::new();
+        let (_broker, client) = start(&site, 3).await;
+        let admin = client.admin();
+        let mut group = member(&client, order).await.unwrap();
+
+        for offset in 0..3 {
+            let job = next(&mut group).await;
+            assert!(
+                job.is_owned() && job.offset.get() == offset,
+                "{order}: {job}"
+            );
+
+            match offset {
+                0 => assert_eq!(admin.finish_job(order, &at(0)).await.unwrap(), Running),
+                1 => assert_eq!(admin.park_jobs(order, &[at(0), at(1)]).await.unwrap(), 1),
+                _ => assert_eq!(admin.retry_job(order, &at(2)).await.unwrap(), Running),
+            }
+
+            eventually("the loss of the job", async || {
+                (!job.is_owned()).then_some(())
+            })
+            .await;
+        }
+        assert_eq!(position(&client, order).await.aside, 1, "{order}");
+    }
+}
+
+#[quorate_tests::test]
+async fn group_has_a_position_before_its_member_asks() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 3).await;
+
+    for order in ["partition", "none", "key"] {
+        let _preparing = member(&client, order).await.unwrap();
+
+        // Only a record of a stored position can be marked as done.
+        eventually("a position", async || {
+            client.admin().finish_job(order, &at(2)).await.ok()
+        })
+        .await;
+        assert_eq!(position(&client, order).await.lag, 2, "{order}");
+    }
+}
+
+#[quorate_tests::test]
+async fn redrive_changes_no_key_of_a_compacted_topic() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    let admin = client.admin();
+    admin
+        .create_topic("prices")
+        .storage(Storage::Compacted)
+        .await
+        .unwrap();
+    let mut group = client
+        .group("shop")
+        .topics(["prices"])
+        .set("group.dead_letter", "jobs")
+        .await
+        .unwrap();
+    let put = async |key: &'static str, value: Option<&'static str>| {
+        client
+            .publish(
+                "prices",
+                value.map_or_else(Message::empty, Message::new).key(key),
+            )
+            .await
+            .unwrap();
+    };
+    let keys = [
+        ("corrected", Some("old"), Some("new")),
+        ("unchanged", Some("old"), Some("old")),
+        ("deleted", Some("old"), None),
+        ("created", None, Some("new")),
+        ("still deleted", None, None),
+    ];
+    for (key, rejected, newest) in keys {
+        put(key, rejected).await;
+        next(&mut group).await.reject("bad");
+        if newest != rejected {
+            put(key, newest).await;
+            next(&mut group).await.ack();
+        }
+    }
+    group.commit().await.unwrap();
+
+    let redrive = admin.redrive_dead_letters("shop");
+    assert_eq!(redrive.clone().dry_run().await.unwrap(), 2);
+    assert_eq!(redrive.await.unwrap(), 2);
+
+    for (key, _, newest) in keys {
+        let stored = client.get("prices", key).await.unwrap();
+        assert_eq!(
+            stored.as_ref().and_then(|record| record.text()),
+            newest,
+            "{key}"
+        );
     }
 }

@@ -67,6 +67,7 @@ const ROWS: &[&[Way]] = &[
     &[Ask(Op::LIST_JOBS), Ask(Op::LIST_JOB_DETAILS), Http("GET /v1/groups/{name}/jobs", "", "")],
     &[Ask(Op::RETRY_JOB), Http("POST /v1/groups/{name}/retry", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::FINISH_JOB), Http("POST /v1/groups/{name}/done", "", r#"{"record":"walk/0@0"}"#)],
+    &[Ask(Op::PARK_JOB)],
     &[Ask(Op::ANSWER_LEASES), Ask(Op::ANSWER_DELIVERIES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
     &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"records":[{"value":"x"}]}"#), Http("POST /v1/topics/{name}/ingest", "", "1"), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
     &[Publish("keys"), Http("PUT /v1/topics/{name}/keys/{key}", "", r#"{"value":"x"}"#), Http("DELETE /v1/topics/{name}/keys/{key}", "", "")],
@@ -213,7 +214,9 @@ fn job_body(op: Op, zeros: &Bytes, walk: TopicId) -> Option<Bytes> {
             r.to_bytes()
         }
         AddedRequest::ListMemberProcesses(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
-        AddedRequest::RetryJob(r, _) | AddedRequest::FinishJob(r, _) => {
+        AddedRequest::RetryJob(r, _)
+        | AddedRequest::FinishJob(r, _)
+        | AddedRequest::ParkJob(r, _) => {
             let at = PartitionCursor { topic, ..r.at };
             ChangeJob { name, at, ..r }.to_bytes()
         }
@@ -458,6 +461,7 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
                 Ask(Op::DROP_PARKED
                     | Op::RETRY_JOB
                     | Op::FINISH_JOB
+                    | Op::PARK_JOB
                     | Op::REPLAY_GROUP
                     | Op::ADD_GROUP_TOPIC)
             ) =>

@@ -284,3 +284,46 @@ async fn monitor_sees_no_contents_and_actions_are_audited() {
         );
     }
 }
+
+#[quorate_tests::test]
+fn operator_sees_and_parks_failing_jobs_in_each_order() {
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+
+    for (order, said) in [
+        (
+            "partition",
+            "Partition partition/0 waits behind partition/0@0, which has 1 failed attempt",
+        ),
+        ("key", "Key ann waits behind key/0@0"),
+        ("none", "Group none has 1 failing message"),
+    ] {
+        text(&home, &format!("topic create {order} --partitions 1"));
+        text(
+            &home,
+            &format!("group create {order} order={order} retry_backoff_ms=600000"),
+        );
+        text(&home, &format!("pub {order} fails --key ann"));
+        let mut work = home.command(&["work", order, "--group", order, "--json"]);
+        let mut worker = JsonProcess::start(work.args(["--", "sh", "-c", HANDLER]));
+        worker.next();
+        let described = eventually_blocking("a failing job", || {
+            Some(home.run(&["group", "describe", order]).stderr)
+                .filter(|notes| notes.contains(said))
+        });
+        assert!(described.contains(&format!("quorate group park {order} --attempts 1")));
+
+        for (options, found, parked) in [("2", 0, 0), ("1 --dry-run", 1, 0), ("1", 1, 1)] {
+            let result = home.json(&words(&format!("group park {order} --attempts {options}")));
+            assert_eq!(
+                [&result["records"], &result["parked"]],
+                [found, parked],
+                "{order} {options}"
+            );
+        }
+
+        assert!(text(&home, &format!("group parked {order}")).contains("exit status 1"));
+        text(&home, &format!("pub {order} good --key ann"));
+        assert_eq!(worker.next()["offset"], 1, "{order}");
+    }
+}

@@ -252,7 +252,11 @@ impl QueueMembers {
             .group(&key.group)
             .topics(&key.topics);
         let joining = joining.set("group.handle_timeout_ms", &hold);
-        let joining = joining.in_flight_max(max).forwarding().worker(worker);
+        let joining = joining
+            .in_flight_max(max)
+            .forwarding()
+            .stores_leases(true)
+            .worker(worker);
         match joining
             .clone()
             .set("group.order", key.order.unwrap_or("none"))

@@ -70,6 +70,7 @@ impl JoinedGroup {
             .topics(&request.topics)
             .in_flight_max(request.max + prefetch)
             .forwarding()
+            .stores_leases(resumes)
             .worker(Some(MemberWorker {
                 worker: worker.clone(),
                 resumes,

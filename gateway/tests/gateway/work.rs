@@ -258,3 +258,42 @@ async fn take_that_does_not_wait_returns_max_waiting_jobs() {
     assert_eq!(count(&mut admin, 10).await, 4);
     assert_eq!(count(&mut admin, 10).await, 0);
 }
+
+#[quorate_tests::test]
+async fn job_that_kills_its_caller_takes_no_neighbour_along() {
+    for attempts_max in [0, 1, 3] {
+        let server = TestServer::start().await;
+        let mut caller = HttpClient::admin(&server).await;
+        publish(&mut caller, &["deadly", "one", "two"]).await;
+        let settings =
+            json!({"order":"none","retry_attempts_max":attempts_max,"retry_backoff_ms":1});
+        assert_eq!(
+            caller
+                .put("/v1/groups/resize", settings.to_string())
+                .await
+                .status,
+            201
+        );
+
+        let mut crashes = 0;
+        let mut done = 0;
+        while done < 2 {
+            let wanted = json!({"topics":["jobs"],"hold_ms":2_000,"wait_ms":30_000});
+            let taken = caller.post(TAKE, wanted.to_string()).await.json();
+            let jobs = taken["records"].as_array().unwrap();
+            assert!(
+                !jobs.is_empty() && crashes <= 3,
+                "{crashes} crashes with the limit {attempts_max}"
+            );
+
+            if jobs.iter().any(|job| job["value"] == "deadly") {
+                crashes += 1;
+            } else {
+                let receipts: Vec<_> = jobs.iter().map(|job| &job["receipt"]).collect();
+                done += settle(&mut caller, json!({"ack":receipts})).await["settled"]
+                    .as_u64()
+                    .unwrap();
+            }
+        }
+    }
+}

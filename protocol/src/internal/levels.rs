@@ -134,3 +134,10 @@ pub const REWIND_LEVEL: u16 = 7;
 pub const PAUSE_LEVEL: u16 = 7;
 /// A leader gives its partition the positions of all consumer groups of the topic.
 pub const GROUP_TOPICS_LEVEL: u16 = 7;
+
+// Level 8: version 0.8
+
+/// Cursors mark the members that give out only stored leases, and no new leader waits for these.
+pub const STORED_LEASES_LEVEL: u16 = 8;
+/// A stored lease says whether its worker has got other records with it.
+pub const LEASE_NEIGHBOURS_LEVEL: u16 = 8;

@@ -279,6 +279,10 @@ operations! {
         #[doc(hidden)]
         COUNT_REMOVED_JOBS = 164: CountRemovedJobs(jobs::CountRemovedJobs) -> jobs::RemovedJobs,
             Read, Describe, "describe_topic", |r| Resource::topic(&r.topic);
+        /// Park an unfinished record, in a partition that the broker leads.
+        #[doc(hidden)]
+        PARK_JOB = 165: ParkJob(jobs::ChangeJob) -> jobs::JobChanged,
+            Change, ManageGroup, "group.park", |r| Resource::group(&r.name).in_topic(&r.at.topic);
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

@@ -636,6 +636,7 @@ structs! {
     RemoteWorker { name address }
     MemberWorker { worker resumes }
     ReceiptsFailed { records }
+    MemberState { stores_leases is_occupied }
     AnswerDeliveries { leases numbers mode worker }
     DeliveriesAnswered { leases finished }
     MemberProcess { name client_id address }
@@ -806,6 +807,7 @@ wire_types! {
         DeliveryNumbers: "delivery_numbers",
         MemberWorker: "member_worker",
         ReceiptsFailed: "receipts_failed",
+        MemberState: "member_state",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",

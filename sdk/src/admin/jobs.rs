@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
+use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Blob, Bounded, ChangeJob, ErrorCode, GroupStatus, JobChanged, JobDetails, JobList, JobPlace,
     JobState as StateCode, ListJobs, ListedJob, MemberId, PartitionId, Rpc, Text, rpc,
 };
 
 use crate::admin::Admin;
+use crate::admin::group_changes::partly;
 use crate::admin::group_status::{DeadLetterSummary, GroupPause};
 use crate::admin::groups::{earlier_version, non_empty};
 use crate::admin::parked::{RecordAddress, leader};
@@ -378,6 +380,70 @@ impl Admin {
     /// As for [`Self::retry_job`].
     pub async fn finish_job(&self, name: &str, record: &RecordAddress) -> Result<JobState> {
         Box::pin(self.change_job(rpc::FINISH_JOB, name, record)).await
+    }
+
+    /// Parks unfinished records, and returns their number. It skips those that are done by now.
+    ///
+    /// If this future is dropped, some of the records may be parked.
+    ///
+    /// # Errors
+    /// As for [`Self::finish_job`]. The error says how many records were parked.
+    #[doc(hidden)]
+    pub async fn park_jobs(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {
+        /// So many requests share a commit.
+        const AT_ONCE: usize = 32;
+
+        let mut records: Vec<_> = records.iter().collect();
+        records.sort_unstable();
+        let topics = records.chunk_by(|one, other| one.topic == other.topic);
+
+        let mut parked = 0;
+        for part in topics.flat_map(|of_topic| of_topic.chunks(AT_ONCE)) {
+            let result = Box::pin(self.park_in_topic(name, part, &mut parked)).await;
+            result.map_err(|error| {
+                partly(
+                    error,
+                    parked > 0,
+                    &format!("{} parked", counted(parked, "record")),
+                )
+            })?;
+        }
+        Ok(parked)
+    }
+
+    async fn park_in_topic(
+        &self,
+        name: &str,
+        records: &[&RecordAddress],
+        parked: &mut u64,
+    ) -> Result<()> {
+        let topic = records.first().map(|record| record.topic.as_str());
+        let scope = self.survey_of(group_name(name)?, topic, true).await?;
+        let survey = self.survey(&scope).await?;
+
+        let mut parking = Vec::new();
+        for record in records {
+            let link = leader(&survey, &record.topic, record.partition)?;
+            if !link.knows_member_state {
+                return Err(earlier_version(link, "cannot park a record on request"));
+            }
+            let request = ChangeJob {
+                name: scope.name.clone(),
+                at: record.cursor(),
+                offset: record.offset,
+            };
+            parking.push(async move { self.change_at(link.broker, rpc::PARK_JOB, &request).await });
+        }
+
+        let mut result = Ok(());
+        for changed in join_all(parking).await {
+            match changed {
+                Ok(_) => *parked += 1,
+                Err(error) if error.code() == ErrorCode::PRECONDITION_FAILED => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
     }
 
     async fn change_job(

@@ -10,8 +10,9 @@ use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
     FEATURE_CLUSTER_ID, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS,
-    FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck,
-    HelloReject, InstanceId, Kind, Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
+    FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
+    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message,
+    PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -472,6 +473,7 @@ impl Dialer {
                 | FEATURE_FETCH
                 | FEATURE_JOBS
                 | FEATURE_DELIVERIES
+                | FEATURE_MEMBER_STATE
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

@@ -10,9 +10,9 @@ use quinn::VarInt;
 use quorate_protocol::internal::{micros, millis_u32};
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_DELIVERIES,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen,
-    StreamReject, StreamType, Text,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_MEMBER_STATE, FEATURE_PATTERNS,
+    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc,
+    StreamAccept, StreamOpen, StreamReject, StreamType, Text,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -70,6 +70,8 @@ pub(crate) struct Link {
     pub(crate) knows_jobs: bool,
     /// Whether the broker has `FEATURE_DELIVERIES`.
     pub(crate) knows_deliveries: bool,
+    /// Whether the broker has `FEATURE_MEMBER_STATE`.
+    pub(crate) knows_member_state: bool,
     /// Whether the broker has `FEATURE_SPOOLS`.
     pub(crate) knows_spools: bool,
     /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
@@ -118,6 +120,8 @@ pub(crate) struct Stream {
     pub(crate) knows_jobs: bool,
     /// Whether the broker has `FEATURE_DELIVERIES`.
     pub(crate) knows_deliveries: bool,
+    /// Whether the broker has `FEATURE_MEMBER_STATE`.
+    pub(crate) knows_member_state: bool,
     /// The round-trip time of the connection when the stream was accepted.
     pub(crate) rtt: Duration,
     /// The shortest one until then: that of the network, without time in queues.
@@ -218,6 +222,7 @@ impl Link {
             knows_fetch: ack.features & FEATURE_FETCH != 0,
             knows_jobs: ack.features & FEATURE_JOBS != 0,
             knows_deliveries: ack.features & FEATURE_DELIVERIES != 0,
+            knows_member_state: ack.features & FEATURE_MEMBER_STATE != 0,
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
@@ -411,6 +416,7 @@ impl Link {
                 knows_fetch: self.knows_fetch,
                 knows_jobs: self.knows_jobs,
                 knows_deliveries: self.knows_deliveries,
+                knows_member_state: self.knows_member_state,
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
                 _slot: slot,

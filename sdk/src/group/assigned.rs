@@ -4,6 +4,7 @@ mod answers;
 mod dead_letter;
 mod handle_timeout;
 mod next;
+mod repeated_failures;
 mod turns;
 mod unanswered;
 
@@ -102,6 +103,7 @@ impl Assigned {
         *self.dead_letter.lock() = DeadLetter::of(settings);
         self.settings.lock().clone_from(settings);
         let mut state = self.state.lock();
+        state.breaker.saves_attempts = settings.retry_attempts_max > 0;
         state.rules = RetryRules {
             attempts_max: settings.retry_attempts_max,
             backoff: Duration::from_millis(settings.retry_backoff_ms),
@@ -259,7 +261,12 @@ impl Assigned {
             owned.progress.generation == assign.generation
                 && !owned.progress.is_ahead_of(assign, details)
         };
+        let stores_leases = state.stores_leases;
         if let Some(owned) = state.partitions.get_mut(&key).filter(same) {
+            if stores_leases {
+                // No leader has kept these for the member.
+                owned.return_prefetched();
+            }
             owned.progress.resume(assign);
             owned.term = term;
             owned.broker = broker;

@@ -49,6 +49,7 @@ pub struct JoinGroup {
     topics: Vec<String>,
     options: GroupOptions,
     is_forwarding: bool,
+    stores_leases: bool,
     worker: Option<MemberWorker>,
     error: Option<Error>,
 }
@@ -61,6 +62,7 @@ impl JoinGroup {
             name: name.to_owned(),
             topics: Vec::new(),
             is_forwarding: false,
+            stores_leases: false,
             worker: None,
             error: None,
         }
@@ -123,6 +125,14 @@ impl JoinGroup {
     #[doc(hidden)]
     pub const fn forwarding(mut self) -> Self {
         self.is_forwarding = true;
+        self
+    }
+
+    /// Promises that a forwarding member of a work queue passes on only the records that
+    /// [`Group::store_leases`] returns. No leader then waits for the member after its end.
+    #[doc(hidden)]
+    pub const fn stores_leases(mut self, stores_leases: bool) -> Self {
+        self.stores_leases = stores_leases;
         self
     }
 
@@ -213,7 +223,12 @@ impl JoinGroup {
         };
 
         let assigned = Assigned::new(&self.handle, self.name, member, patterns, self.options);
-        assigned.state.lock().guard.is_forwarding = self.is_forwarding;
+        {
+            let mut state = assigned.state.lock();
+            state.stores_leases = self.stores_leases;
+            state.guard.is_forwarding = self.is_forwarding;
+            state.guard.is_shared = self.stores_leases && self.worker.is_none();
+        }
         if let Some(warning) = &core.exit_warning {
             warning.add(&assigned);
         }

@@ -17,7 +17,10 @@ use crate::group::owned::PartitionKey;
 pub(super) const FAILURES_MAX: u32 = 16;
 /// The pause before a record that has failed before. It doubles with every such failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Leaves every second trial to an untried record.
+const RETRY_PAUSE_MAX: Duration = PAUSE_MAX.saturating_mul(2);
+/// Replaces that limit where an outage could use up the attempts of records.
+const SAVING_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The pause before any record. It doubles after so many trials.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -40,6 +43,8 @@ pub(super) enum Trial {
 /// The failures since the last success.
 #[derive(Debug, Default)]
 pub(super) struct CircuitBreaker {
+    /// Whether the group has a limit of attempts.
+    pub(super) saves_attempts: bool,
     failed: BTreeSet<(PartitionKey, Offset)>,
     /// Records that have failed for the first time.
     failures: u32,
@@ -87,7 +92,12 @@ impl CircuitBreaker {
         self.next = now + doubled(PAUSE_MIN, self.failures / TRIALS_PER_PAUSE, PAUSE_MAX);
         if !was_open || !is_cheap {
             self.retries = self.retries.saturating_add(u32::from(was_open));
-            self.next_retry = now + doubled(RETRY_PAUSE_MIN, self.retries, RETRY_PAUSE_MAX);
+            let most = if self.saves_attempts {
+                SAVING_PAUSE_MAX
+            } else {
+                RETRY_PAUSE_MAX
+            };
+            self.next_retry = now + doubled(RETRY_PAUSE_MIN, self.retries, most);
         }
         !was_open && self.is_open()
     }
@@ -122,8 +132,11 @@ mod tests {
     }
 
     /// The trials of untried records and of others in an hour of failures.
-    fn hour_of_failures(has_cheap: bool) -> (u64, u64) {
-        let mut breaker = CircuitBreaker::default();
+    fn hour_of_failures(has_cheap: bool, saves_attempts: bool) -> (u64, u64) {
+        let mut breaker = CircuitBreaker {
+            saves_attempts,
+            ..CircuitBreaker::default()
+        };
         for offset in 0..u64::from(FAILURES_MAX) {
             assert_eq!(
                 breaker.failed(Duration::ZERO, record(offset), has_cheap),
@@ -153,16 +166,24 @@ mod tests {
 
     #[test]
     fn an_hour_without_a_database_costs_few_attempts() {
-        let (untried, others) = hour_of_failures(true);
+        let (untried, others) = hour_of_failures(true, true);
         assert!(
             (3_600..5_000).contains(&untried) && (60..100).contains(&others),
             "{untried} {others}"
         );
-        let (untried, others) = hour_of_failures(false);
+        let (untried, others) = hour_of_failures(false, true);
         assert!(
             untried == 0 && (60..100).contains(&others),
             "{untried} {others}"
         );
+    }
+
+    #[test]
+    fn without_a_limit_retries_and_untried_records_alternate() {
+        let (untried, retries) = hour_of_failures(true, false);
+
+        assert!((1_700..1_900).contains(&retries), "{retries}");
+        assert!((retries..2 * retries).contains(&untried), "{untried}");
     }
 
     #[test]

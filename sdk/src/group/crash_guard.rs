@@ -20,6 +20,8 @@ const FIRST_RECORDS: u32 = 16;
 /// How long a delivery waits for a broker to confirm an announcement, and an announced record for
 /// the application.
 const CONFIRM_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long a shared member keeps a record for its next batch. Its callers may not come back.
+const NEXT_BATCH_TIME: Duration = Duration::from_millis(250);
 /// After so long without waiting for suspects, the time spent on them is forgotten.
 const SPENT_MEMORY: Duration = Duration::from_secs(60);
 
@@ -46,6 +48,9 @@ pub(super) struct CrashGuard {
     /// The application is another process. The broker learns an announcement only when the member
     /// is aborted, because a record cannot have crashed this process.
     pub(super) is_forwarding: bool,
+    /// Each batch goes to another process. Isolating a suspect then only ends a batch and delays no
+    /// handler, so it has no limit of time.
+    pub(super) is_shared: bool,
     first_left: u32,
     announced: Option<Announced>,
     unsent: BTreeMap<BrokerId, Option<(u32, LentRecord)>>,
@@ -67,6 +72,7 @@ impl Default for CrashGuard {
     fn default() -> Self {
         Self {
             is_forwarding: false,
+            is_shared: false,
             first_left: FIRST_RECORDS,
             announced: None,
             unsent: BTreeMap::new(),
@@ -115,7 +121,7 @@ impl CrashGuard {
         let until = self.decide(now, candidate, others, left);
         self.waiting = until.map(|_| candidate.partition);
         if let Some(until) = until {
-            if !left.is_zero() {
+            if !left.is_zero() && !self.is_shared {
                 self.held = (now, true);
             }
             self.waiting_until = until;
@@ -143,7 +149,13 @@ impl CrashGuard {
             && others > 0
             && (is_alone(candidate) || running.is_some_and(|running| is_alone(running.candidate)))
         {
-            return Some(now + left);
+            return Some(
+                now + if self.is_shared {
+                    NEXT_BATCH_TIME
+                } else {
+                    left
+                },
+            );
         }
         if running.is_some()
             || self

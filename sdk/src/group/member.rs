@@ -26,9 +26,9 @@ use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Demand, End,
     ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
-    Lend, LentRecord, MemberId, MemberName, MemberWorker, PartitionId, Ping, Pong, ProducerEpoch,
-    Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term, Text, TopicId,
-    Unassign,
+    Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker, PartitionId, Ping, Pong,
+    ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term, Text,
+    TopicId, Unassign,
 };
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -110,6 +110,8 @@ struct Schedule {
     broker_name: Arc<str>,
     /// The last demand that was sent.
     demand: Option<Demand>,
+    /// The state that the broker knows.
+    state: MemberState,
     /// LoansAnswered frames with failed records that the member has not confirmed.
     unconfirmed: usize,
     /// When to check for long-running and unused records.
@@ -288,6 +290,7 @@ impl MemberStream {
             backoffs: Vec::new(),
             failures: Vec::new(),
             demand: None,
+            state: MemberState::default(),
             unconfirmed: 0,
             watch_at: None,
             expire_at: self.assigned.expire_handlers(),
@@ -401,6 +404,14 @@ impl MemberStream {
             .assigned
             .is_work_queue()
             .then(|| self.assigned.demand(self.broker));
+        if demand.is_some() && stream.knows_member_state {
+            let (state, changes_at) = self.assigned.member_state();
+            schedule.flush_at = changes_at;
+            if std::mem::replace(&mut schedule.state, state) != state {
+                stream.sender.send(&state).await?;
+            }
+        }
+
         let before = std::mem::replace(&mut schedule.demand, demand);
         let mut demand = demand.filter(|demand| Some(*demand) != before);
 

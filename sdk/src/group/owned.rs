@@ -36,8 +36,8 @@ pub(super) struct Delivered {
 pub(super) struct Wanted {
     /// Only from partitions with no record in flight.
     pub(super) one: bool,
-    /// Only those that have not failed.
-    pub(super) untried: bool,
+    /// In partition order: only those with at most so many failed attempts.
+    pub(super) failures_max: Option<u32>,
 }
 
 /// How the application takes a record.
@@ -318,6 +318,17 @@ impl OwnedPartition {
         true
     }
 
+    /// See [`PartitionProgress::next_failures`]. In a work queue, the leader chooses the records.
+    #[inline]
+    pub(super) fn next_failures(&self) -> (u32, Duration) {
+        match &self.source {
+            PartitionSource::Followed(feed) if self.progress.has_failures() => {
+                self.progress.next_failures(feed.position())
+            }
+            _ => (0, Duration::ZERO),
+        }
+    }
+
     pub(super) fn next(
         &mut self,
         key: PartitionKey,
@@ -337,10 +348,13 @@ impl OwnedPartition {
                 serial,
             }))
         };
+
+        let (failures, _) = self.next_failures();
+        if wanted.failures_max.is_some_and(|most| failures > most) {
+            return NextDelivery::Wait(None);
+        }
+
         let feed = match &mut self.source {
-            PartitionSource::Followed(_) if wanted.untried && self.progress.is_retry_next() => {
-                return NextDelivery::Wait(None);
-            }
             PartitionSource::Followed(feed) => feed,
             PartitionSource::Leased(records) => {
                 return match next_leased(records, &mut self.progress, now) {

@@ -287,10 +287,18 @@ impl PartitionProgress {
         self.failed.len() >= UNSENT_MAX
     }
 
-    /// Whether the next record of a partition in order has failed before.
-    pub(super) fn is_retry_next(&self) -> bool {
-        let first = self.retries.front();
-        first.is_some_and(|retries| self.attempts.contains_key(&retries.record.offset))
+    /// The failed attempts of the next record of a partition in order, whose feed is at `unread`,
+    /// and the end of its backoff. That is zero if it is not known.
+    pub(super) fn next_failures(&self, unread: Offset) -> (u32, Duration) {
+        let retry = self.retries.front();
+        let (next, due) = retry.map_or((unread, Duration::ZERO), |retry| {
+            (retry.record.offset, retry.due)
+        });
+        (self.attempts.get(&next).copied().unwrap_or(0), due)
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        !self.attempts.is_empty()
     }
 
     /// Undoes the delivery of a record that the application has not received. It becomes the next
@@ -373,6 +381,11 @@ impl PartitionProgress {
         early
             .map(|(offset, held)| (*offset, held.attempt))
             .collect()
+    }
+
+    /// When a record in flight was delivered, or its timeout was last extended.
+    pub(super) fn delivered_at(&self, offset: Offset) -> Option<Duration> {
+        Some(self.delivered.get(&offset)?.since)
     }
 
     pub(super) fn delivered(&self) -> usize {

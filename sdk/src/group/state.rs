@@ -36,6 +36,7 @@ use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::fetch_round::BatchFetch;
+use crate::group::queue::occupation::Occupation;
 use crate::group::queue::rate::RateMeter;
 use crate::group::warning_limit::WarningLimit;
 use crate::runtime::log_relay::LogRelay;
@@ -61,6 +62,11 @@ pub(super) struct AssignedState {
     pub(super) offered: Option<Duration>,
     /// Whether the application last waited for a record that has not failed.
     pub(super) wants_untried: bool,
+    pub(super) occupation: Occupation,
+    /// In partition order: until when records that have failed repeatedly yield to the others.
+    pub(super) retries_yield_until: Duration,
+    /// Whether each record passes [`Group::store_leases`](crate::Group::store_leases).
+    pub(super) stores_leases: bool,
     pub(super) guard: CrashGuard,
     /// None unless the application reads notices.
     pub(super) notices: Option<NoticeQueue>,
@@ -151,6 +157,9 @@ impl AssignedState {
             interest: Interest::None,
             offered: None,
             wants_untried: false,
+            occupation: Occupation::default(),
+            retries_yield_until: Duration::ZERO,
+            stores_leases: false,
             guard: CrashGuard::default(),
             notices: None,
             is_aborted: false,
@@ -421,6 +430,9 @@ impl AssignedState {
         offset: Option<Offset>,
         has_failed: bool,
     ) {
+        if !self.wants_record() {
+            self.occupation.note_full();
+        }
         if !self.guard.is_passive() {
             self.guard.finished(now, partition, offset, has_failed);
             self.send_announcements();

@@ -283,7 +283,7 @@ class Play:
         # The timeout restarts with each record that is new to the member.
         seen: set[str] = set()
         deadline = time.monotonic() + DEADLINE_S
-        while missing or not (until or {}).items() <= self._totals().items():
+        while missing or not (until or {}).items() <= self._totals(until or {}).items():
             state = f"not done: {_brief(sorted(missing))}; deliveries: {dict(counts)}"
             if time.monotonic() > deadline:
                 raise Failure(f"no new record for {DEADLINE_S:.0f} s; {state}")
@@ -396,17 +396,21 @@ class Play:
                 raise Failure(f"it is {found}")
             time.sleep(POLL_S)
 
-    def _totals(self) -> dict[str, int]:
+    def _totals(self, wanted: dict[str, int]) -> dict[str, int]:
         """The numbers of `group describe`, summed over its partitions, and their `owners`."""
         group = self._gateway.insist("GET", f"groups/{self._group}")
         totals = Counter(owners=sum(bool(member["partitions"]) for member in group["members"]))
         for partition in group["partitions"]:
             totals.update({key: value for key, value in partition.items() if type(value) is int})
+
+        path = f"groups/{self._group}/jobs?state=retrying&partial=true"
+        if "retrying" in wanted:
+            totals["retrying"] = len(self._gateway.insist("GET", path)["jobs"])
         return dict(totals)
 
     def do_describe(self, expected: dict[str, int], at_once: bool = False) -> None:
         def look() -> object:
-            totals = self._totals()
+            totals = self._totals(expected)
             return {key: totals.get(key) for key in expected}
 
         self._expect(look, expected, at_once)

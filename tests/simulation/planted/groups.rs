@@ -74,9 +74,9 @@ pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "holder-not-stored",
         file: "broker/src/partition/cursors/cursor.rs",
-        right: "            self.holders.insert(member, session_ms);",
+        right: "            self.holders.entry(member).or_default().session_ms = session_ms;",
         wrong: "            if !PLANTED {
-                self.holders.insert(member, session_ms);
+                self.holders.entry(member).or_default().session_ms = session_ms;
             }",
     },
     // A checkpoint lacks the records that are not acknowledged.

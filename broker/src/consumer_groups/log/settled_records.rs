@@ -34,8 +34,12 @@ impl SettledRecords {
                     | CursorChange::Reopen
             )
         };
-        let is_parked =
-            |change: &&CursorChange| matches!(change, CursorChange::Fail { parked: true, .. });
+        let is_parked = |change: &&CursorChange| {
+            matches!(
+                change,
+                CursorChange::Fail { parked: true, .. } | CursorChange::Park { .. }
+            )
+        };
         let settles = |change: &CursorChange| matches!(change, CursorChange::Settle { .. });
         let parked = changes.iter().filter(is_parked).count();
         if changes.iter().any(is_reset) || (parked == 0 && !changes.iter().any(settles)) {

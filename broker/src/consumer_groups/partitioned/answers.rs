@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::micros;
-use quorate_protocol::{ErrorCode, LentRecord, Offset, Settle, offset_ranges};
+use quorate_protocol::{ErrorCode, Offset, Settle, offset_ranges};
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
 use crate::consumer_groups::strategy::events::{Action, PartitionKey, StreamNumber};
 use crate::consumer_groups::strategy::members::{CRASH_REASON, MemberAssignment};
-use crate::partition::cursors::{CursorChange, RetryDelay};
+use crate::consumer_groups::strategy::retry_policy::{after_silence, stored_failure};
+use crate::partition::cursors::CursorChange;
 
 /// Maximum records that one request may skip without settling them. The cursor stores a bit for
 /// each.
@@ -70,18 +70,12 @@ impl PartitionedGroup {
                 runs: settle.settled.to_vec(),
             });
         }
-        let since_us = micros(self.wall_start + now);
-        let failed = settle.failed.iter().map(|failed| CursorChange::Fail {
-            offset: failed.offset,
-            attempts: failed.attempts,
-            parked: failed.aside,
-            // The member waits by itself. This is for the next owner.
-            delay: RetryDelay {
-                since_us,
-                delay_ms: if failed.aside { 0 } else { failed.delay_ms },
-            },
-            reason: failed.reason.as_str().to_owned(),
-        });
+        // The member waits by itself. The stored backoff is for the next owner.
+        let wall = self.wall_start + now;
+        let failed = settle
+            .failed
+            .iter()
+            .map(|failed| stored_failure(failed, wall));
         partition.queue.extend(failed);
         partition.released |= settle.release;
         partition.advanced_at = now;
@@ -92,7 +86,7 @@ impl PartitionedGroup {
 
     /// Counts a failed attempt for the record that each crashed member had announced. Without one,
     /// any of its records may be the cause.
-    pub(super) fn count_crashes(&mut self) {
+    pub(super) fn count_crashes(&mut self, now: Duration) {
         for crash in self.members.take_crashes() {
             for (key, partition) in &mut self.partitions {
                 if !partition.is_owned_by(crash.member) || partition.released {
@@ -102,14 +96,11 @@ impl PartitionedGroup {
                     Some((of, _)) if of != *key => continue,
                     running => running.map(|(_, record)| record),
                 };
-                if let Some(LentRecord { offset, attempt }) = running {
-                    partition.queue.push(CursorChange::Fail {
-                        offset,
-                        attempts: attempt,
-                        parked: self.attempts_max > 0 && attempt >= self.attempts_max,
-                        delay: RetryDelay::default(),
-                        reason: CRASH_REASON.to_owned(),
-                    });
+                if let Some(record) = running {
+                    let failed = after_silence(&self.settings, record, CRASH_REASON);
+                    partition
+                        .queue
+                        .push(stored_failure(&failed, self.wall_start + now));
                     // A successor with the same name gets the partition only after the attempt is
                     // persisted.
                     partition.released = self.members.get(crash.member).is_some();

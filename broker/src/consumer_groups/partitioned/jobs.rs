@@ -102,17 +102,25 @@ impl PartitionedGroup {
         if partition.writing.is_some() || !partition.queue.is_empty() || now < partition.retry_at {
             return Err(JobRefusal::Undecided);
         }
-        partition.queue.push(match action {
-            JobAction::Finish => CursorChange::Finish { offset },
-            JobAction::Retry => CursorChange::Retry {
+
+        let attempts = cursor.failure(offset).map_or(0, |failure| failure.attempts);
+        partition.queue.extend(match action {
+            JobAction::Finish => vec![CursorChange::Finish { offset }],
+            JobAction::Retry => vec![CursorChange::Retry {
                 offset,
-                attempts: cursor.failure(offset).map_or(0, |failure| failure.attempts),
+                attempts,
                 revoked_from: None,
-            },
+            }],
+            JobAction::Park if was == JobState::PARKED => Vec::new(),
+            // Parking alone would not recall the partition.
+            JobAction::Park => vec![
+                CursorChange::Finish { offset },
+                stored.parking(offset, attempts),
+            ],
         });
         partition.queued.push((NO_STREAM, request));
         self.changed.insert(key);
-        // Both changes recall the partition, but an owner whose handler hangs would never release
+        // All changes recall the partition, but an owner whose handler hangs would never release
         // it. One that is disconnected cannot be told, and keeps the partition for its session.
         if was == JobState::RUNNING
             && let Some(assigned) = partition.assigned

@@ -27,7 +27,7 @@ use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
 use crate::consumer_groups::strategy::session_remainder::{
     next_persist_time, remainder_to_persist, stored_ms,
 };
-use crate::consumer_groups::strategy::{RETRY_DELAY, Strategy, attempts_max};
+use crate::consumer_groups::strategy::{RETRY_DELAY, Strategy};
 use crate::partition::cursors::CursorChange;
 
 /// How long membership must be stable before partitions move between live members.
@@ -68,8 +68,7 @@ struct OwnerAssignment {
 #[derive(Debug, Default)]
 pub(super) struct PartitionedGroup {
     members: Members,
-    /// After how many failed attempts this broker parks a record; 0 = never.
-    attempts_max: u32,
+    settings: GroupSettings,
     /// A paused group has no targets.
     is_paused: bool,
     /// All partitions of the cluster, with the names of their topics.
@@ -104,12 +103,12 @@ impl Strategy for PartitionedGroup {
     }
 
     fn set_settings(&mut self, settings: &GroupSettings) {
-        self.attempts_max = attempts_max(settings);
+        self.settings.clone_from(settings);
     }
 
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal> {
         let joined = self.members.join(now, joining)?;
-        self.count_crashes();
+        self.count_crashes(now);
         self.actions.extend(joined.replaced);
         if joined.as_before {
             self.check_all();
@@ -121,7 +120,7 @@ impl Strategy for PartitionedGroup {
 
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
         if let Some(id) = self.members.closed(stream, finished) {
-            self.count_crashes();
+            self.count_crashes(now);
             for partition in self.partitions.values_mut() {
                 partition.released |= partition.is_owned_by(id);
                 partition.abandoned |= partition.next_owner == Some(id);
@@ -289,7 +288,7 @@ impl Strategy for PartitionedGroup {
             self.actions.push(end);
         }
         if !self.members.take_expired(now).is_empty() {
-            self.count_crashes();
+            self.count_crashes(now);
             self.rebalance(now);
         }
         if self.is_outdated && now >= self.choose_at {

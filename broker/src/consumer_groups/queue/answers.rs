@@ -7,16 +7,17 @@ use std::time::Duration;
 use quorate_protocol::internal::{micros, millis};
 use quorate_protocol::{
     Bounded, FailedLoan, FailedRecord, HoldMode, LentRecord, MemberId, Offset, RangeSet, Settle,
-    delivery_number, offset_runs, retry_wait,
+    delivery_number, offset_runs,
 };
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::notices::HolderNotice;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::events::{
-    DeadLetterWriter, NO_STREAM, PartitionKey, ReceiptAnswers, UnusedAnswers,
+    NO_STREAM, PartitionKey, ReceiptAnswers, UnusedAnswers,
 };
-use crate::partition::cursors::{LeaseTerms, RetryDelay, StoredDelivery};
+use crate::consumer_groups::strategy::retry_policy::after_failure;
+use crate::partition::cursors::{LeaseTerms, StoredDelivery};
 
 /// Answers whose receipts are valid.
 #[derive(Default)]
@@ -118,6 +119,11 @@ impl WorkQueue {
             return None;
         }
 
+        let is_unclaimed = |record: &LentRecord| partition.may_be_claimed(id, record.offset);
+        if wanted.mode != HoldMode::RESUME && wanted.held.iter().any(is_unclaimed) {
+            return None;
+        }
+
         let mut valid = ValidAnswers::default();
         let mut unused = UnusedAnswers::default();
         let mut holds = |record: &LentRecord| {
@@ -129,7 +135,7 @@ impl WorkQueue {
         let done = answers.done.iter().filter(|record| holds(record));
         valid.done.extend(done.map(|record| record.offset));
         for failed in answers.failed.iter().filter(|failed| holds(&failed.record)) {
-            match self.failure(failed, wanted.dead_letters) {
+            match after_failure(&self.settings, failed, wanted.dead_letters) {
                 Some(failed) => valid.failed.push(failed),
                 None => unused.to_copy.push(failed.record.offset),
             }
@@ -181,14 +187,6 @@ impl WorkQueue {
         in_key_order.then_some((valid, unused))
     }
 
-    /// A delay that starts now.
-    fn wait_from(&self, now: Duration, delay_ms: u64) -> RetryDelay {
-        RetryDelay {
-            since_us: micros(self.wall_start + now),
-            delay_ms,
-        }
-    }
-
     /// Applies a member's acks and failures. `checked`: they came with valid receipts. Returns how
     /// many records the member no longer holds.
     pub(super) fn take_answers(
@@ -199,17 +197,19 @@ impl WorkQueue {
         settle: &Settle,
         checked: bool,
     ) -> u64 {
-        let wait = self.wait_from(now, 0);
         let partition = self
             .partitions
             .get_mut(&key)
             .expect("the answers were checked against this partition");
+        if !settle.settled.is_empty() {
+            self.last_ack = now;
+        }
+        partition.last_ack = self.last_ack;
+
         let mut freed = partition.settle(id, settle);
         for failed in &settle.failed {
             if checked || partition.may_have_had(id, failed) {
-                let delay_ms = failed.delay_ms;
-                let due = now + Duration::from_millis(delay_ms);
-                freed += partition.fail(id, failed, due, RetryDelay { delay_ms, ..wait });
+                freed += partition.fail(id, failed, now, self.wall_start);
             }
         }
         // Records count towards the member's load only after its claim.
@@ -219,41 +219,6 @@ impl WorkQueue {
         } else {
             0
         }
-    }
-
-    /// Applies the group's retry policy to a failed record. `None`: the caller has to publish its
-    /// dead letter first.
-    fn failure(&self, failed: &FailedLoan, writer: DeadLetterWriter) -> Option<FailedRecord> {
-        let FailedLoan {
-            record,
-            reject,
-            delay_ms,
-            ref reason,
-        } = *failed;
-        let most = self.settings.retry_attempts_max;
-        let is_last = reject || (most > 0 && record.attempt >= most);
-        let is_dead = is_last && !self.settings.dead_letter.is_empty();
-        if is_dead && writer == DeadLetterWriter::Caller {
-            return None;
-        }
-        // A member publishes the dead letter of a record that it gets after its last attempt.
-        let is_passed_on = is_dead && most > 0 && writer == DeadLetterWriter::NextMember;
-        let backoff = Duration::from_millis(self.settings.retry_backoff_ms);
-        Some(FailedRecord {
-            offset: record.offset,
-            attempts: if is_passed_on {
-                record.attempt.max(most)
-            } else {
-                record.attempt
-            },
-            aside: is_last && !is_passed_on,
-            delay_ms: if is_last {
-                0
-            } else {
-                delay_ms.unwrap_or_else(|| millis(retry_wait(backoff, record.attempt)))
-            },
-            reason: reason.clone(),
-        })
     }
 
     /// Applies the acks and failures as if the member had sent them.
@@ -285,7 +250,8 @@ fn new_leases<'a>(
     let asked = Arc::new(LeaseTerms {
         member,
         length_ms: millis(wanted.hold),
-        is_timed: wanted.mode == HoldMode::TAKE,
+        is_timed: matches!(wanted.mode, HoldMode::TAKE | HoldMode::TAKE_SEVERAL),
+        has_neighbours: wanted.mode == HoldMode::TAKE_SEVERAL,
         worker: wanted.worker.clone(),
     });
 
@@ -296,6 +262,7 @@ fn new_leases<'a>(
                 length_ms: asked.length_ms,
                 // The log has counted the attempt of a timed lease.
                 is_timed: asked.is_timed || before.is_timed,
+                has_neighbours: before.has_neighbours,
                 worker: asked.worker.clone().or_else(|| before.worker.clone()),
             }),
             None => Arc::clone(&asked),

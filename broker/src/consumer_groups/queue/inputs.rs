@@ -17,6 +17,11 @@ impl WorkQueue {
                     load.set_demand(demand, false);
                 }
             }
+            QueueEvent::State { stream, state } => {
+                if let Some(load) = self.loads.get_mut(&stream) {
+                    load.state = state;
+                }
+            }
             QueueEvent::Fetch { stream, fetch } => {
                 if let Some(load) = self.loads.get_mut(&stream) {
                     load.set_demand(fetch.demand, true);

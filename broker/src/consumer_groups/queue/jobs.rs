@@ -1,4 +1,4 @@
-//! Retries or finishes one record of a work queue, and notifies the member that holds it.
+//! Retries, finishes or parks one record of a work queue, and notifies the member that holds it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::notices::HolderNotice;
 use crate::consumer_groups::strategy::events::{NO_STREAM, PartitionKey};
-use crate::consumer_groups::strategy::jobs::{JobAction, JobChange, JobRefusal};
+use crate::consumer_groups::strategy::jobs::{JobAction, JobChange, JobRefusal, StoredPosition};
 use crate::consumer_groups::strategy::members::{Member, MemberAssignment};
 
 impl WorkQueue {
@@ -16,9 +16,10 @@ impl WorkQueue {
         &mut self,
         now: Duration,
         request: u64,
-        key: PartitionKey,
+        stored: &StoredPosition<'_>,
         change: JobChange,
     ) -> Result<JobState, JobRefusal> {
+        let key = stored.partition;
         let partition = self.partitions.get(&key).ok_or(JobRefusal::Undecided)?;
         let job = partition.job(change.offset, self.wall_start)?;
         let holder = partition.holder_of(change.offset);
@@ -46,6 +47,8 @@ impl WorkQueue {
         match change.action {
             JobAction::Retry => partition.retry_job(&job, &self.settings),
             JobAction::Finish => partition.finish_job(change.offset),
+            JobAction::Park if job.state == JobState::PARKED => {}
+            JobAction::Park => partition.park_job(change.offset, stored),
         }
         partition.requests.push((NO_STREAM, request));
         self.changed.insert(key);
@@ -99,7 +102,7 @@ impl WorkQueue {
         };
         match change.action {
             JobAction::Retry => notice.gone.push(change.offset),
-            JobAction::Finish => notice.passed.push(change.offset),
+            JobAction::Finish | JobAction::Park => notice.passed.push(change.offset),
         }
         self.notify(now, id, key, &notice);
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_protocol::ErrorCode;
 
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
+use crate::consumer_groups::queue::member_load::LeaseLimits;
+use crate::consumer_groups::queue::retry_turns::{FailedRetry, RetryClass, SLOW_ATTEMPT};
 use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, StreamNumber};
 
 impl WorkQueue {
@@ -27,11 +28,57 @@ impl WorkQueue {
             if self.ready.is_empty() {
                 break;
             }
-            for key in self.ready_for(stream) {
-                if self.lease_to(now, stream, key, shares) {
-                    break;
-                }
+            self.grant_lease(now, stream, shares);
+        }
+    }
+
+    fn grant_lease(&mut self, now: Duration, stream: StreamNumber, shares: u64) {
+        let keys = self.ready_for(stream);
+        if keys
+            .iter()
+            .any(|key| self.lease_to(now, stream, *key, shares, None))
+        {
+            return;
+        }
+
+        // A class yields only to other jobs, which may come from another broker.
+        let load = &self.loads[&stream];
+        if load.state.is_occupied || load.demand.untried {
+            return;
+        }
+        for (until, class) in self.turns.yielding(now) {
+            if keys
+                .iter()
+                .any(|key| self.lease_to(now, stream, *key, shares, Some(class)))
+            {
+                self.turns.skip(until.saturating_sub(now));
+                return;
             }
+        }
+    }
+
+    /// Makes the classes of these retries yield.
+    pub(super) fn count_failed_retries(&mut self, now: Duration, failed: Vec<FailedRetry>) {
+        let Some(longest) = failed.iter().map(|retry| retry.took).max() else {
+            return;
+        };
+
+        // Each busy member has a slot, and so has each record that is held too long to be only
+        // prefetched.
+        let mut slots = self.loads.values().filter(|load| load.leased > 0).count() as u64;
+        if longest >= SLOW_ATTEMPT {
+            let since = now.saturating_sub(SLOW_ATTEMPT);
+            let partitions = self.partitions.values();
+            slots = slots.max(
+                partitions
+                    .map(|partition| partition.held_since(since, &self.members))
+                    .sum(),
+            );
+        }
+
+        for retry in failed {
+            self.turns
+                .add_failure(now, retry, u32::try_from(slots).unwrap_or(u32::MAX));
         }
     }
 
@@ -90,13 +137,15 @@ impl WorkQueue {
         keys
     }
 
-    /// Leases records of one partition to a member. Returns whether it got any.
+    /// Leases records of one partition to a member. Returns whether it got any. The class `early`
+    /// gets its turn although it yields.
     fn lease_to(
         &mut self,
         now: Duration,
         stream: StreamNumber,
         key: PartitionKey,
         shares: u64,
+        early: Option<RetryClass>,
     ) -> bool {
         let member = self
             .members
@@ -114,6 +163,9 @@ impl WorkQueue {
 
         let Some(leases) = partition.members.get(&id).filter(|leases| leases.stored) else {
             if partition.add_member(id, member.joining.session) {
+                if load.state.stores_leases {
+                    partition.note_stored_leases(id);
+                }
                 self.changed.insert(key);
             } else if partition.is_full() && !partition.members.contains_key(&id) {
                 let what = "too many members have records of the partition; further ones get none";
@@ -133,14 +185,11 @@ impl WorkQueue {
             share: (partition.shared() / shares).max(1),
             is_idle: load.leased == 0,
             isolates: !member.joining.announces,
-            pick: if load.demand.untried {
-                Pick::Untried
-            } else {
-                Pick::Oldest
-            },
+            is_trial: load.demand.untried,
             one_per_key: self.fetches.contains_key(&stream),
         };
-        let Some((records, alone)) = partition.next_lease(limits) else {
+        let has_turn = |class| early == Some(class) || self.turns.has_turn(now, class);
+        let Some((records, alone)) = partition.next_lease(limits, has_turn) else {
             if !partition.has_work(now) {
                 self.ready.remove(&key);
                 self.changed.insert(key);

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::Demand;
+use quorate_protocol::{Demand, MemberState};
 
 use crate::consumer_groups::strategy::events::PartitionKey;
 
@@ -26,20 +26,11 @@ pub(super) struct LeaseLimits {
     pub(super) is_idle: bool,
     /// Whether the broker has to isolate suspects, because the member's client does not.
     pub(super) isolates: bool,
-    pub(super) pick: Pick,
+    /// Whether its circuit breaker asks for a record that has not failed.
+    pub(super) is_trial: bool,
     /// Whether it collects a batch, in which the later records of a key would only take up
     /// capacity.
     pub(super) one_per_key: bool,
-}
-
-/// Which of the free records a member gets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pick {
-    Oldest,
-    /// The oldest that have not failed.
-    Untried,
-    /// The newest that has not failed.
-    NewestUntried,
 }
 
 /// What one connected member holds, over all partitions.
@@ -47,6 +38,7 @@ pub(super) enum Pick {
 pub(super) struct MemberLoad {
     /// How many records it is ready to hold, and which kind.
     pub(super) demand: Demand,
+    pub(super) state: MemberState,
     pub(super) leased: u64,
     /// Approximate size of the records that it holds.
     bytes: u64,

@@ -4,7 +4,8 @@
 //! A record is leased to at most one member at a time. Leases live in the leader's memory; the log
 //! only lists the members that may hold any. A new leader asks each of them to claim what it holds,
 //! and leases no record that one of them may hold until it has claimed or its session has expired.
-//! Only the leases of receipts, such as those of workers behind a gateway, are in the log.
+//! Only the leases of receipts, such as those of workers behind a gateway, are in the log. No
+//! leader waits for a member that gives out nothing else.
 
 #![expect(
     clippy::indexing_slicing,
@@ -18,6 +19,7 @@ mod leasing;
 mod member_load;
 mod notices;
 mod partition;
+mod retry_turns;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,6 +32,8 @@ use quorate_protocol::{
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
+use crate::consumer_groups::queue::retry_turns::RetryTurns;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::{
     Action, GroupPartitions, JoinRefusal, Joining, NO_STREAM, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
@@ -38,7 +42,6 @@ use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JobAction, JobChange, JobFilter, JobRefusal, StoredPosition,
 };
 use crate::consumer_groups::strategy::members::Members;
-use crate::consumer_groups::strategy::{Strategy, attempts_max};
 use crate::partition::cursors::CursorChange;
 
 /// Smaller changes of the offset between wall clock and monotonic clock are ignored as jitter.
@@ -57,6 +60,9 @@ pub(super) struct WorkQueue {
     withheld_until: VecDeque<(Duration, StreamNumber, u64)>,
     /// Sequence number of the last lease.
     last_lease: u64,
+    turns: RetryTurns,
+    /// When a record was last done.
+    last_ack: Duration,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
     /// Partitions with records that may be leased now.
     ready: BTreeSet<PartitionKey>,
@@ -81,6 +87,8 @@ impl WorkQueue {
             fetches: BTreeMap::new(),
             withheld_until: VecDeque::new(),
             last_lease: 0,
+            turns: RetryTurns::new(),
+            last_ack: Duration::ZERO,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
             changed: BTreeSet::new(),
@@ -218,19 +226,22 @@ impl WorkQueue {
     /// Queues the pending writes and reads of a partition, and updates whether it has records to
     /// lease.
     fn visit(&mut self, now: Duration, key: PartitionKey) {
-        let attempts_max = attempts_max(&self.settings);
         let Some(partition) = self.partitions.get_mut(&key) else {
             self.ready.remove(&key);
             return;
         };
 
-        partition.end_waits(now, attempts_max);
+        partition.last_ack = self.last_ack;
+        partition.end_waits(&self.settings, now, self.wall_start);
         partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
         partition.update_taken_keys();
         let is_consumed = partition.note_consumers(&self.members);
         self.actions.extend(partition.take_missed(&self.members));
 
+        if is_consumed {
+            partition.create_position();
+        }
         if let Some(changes) = partition.take_changes() {
             let partition = key;
             self.actions.push(Action::Write { partition, changes });
@@ -264,6 +275,9 @@ impl WorkQueue {
         if let Some(due) = partition.next_change(now, self.wall_start) {
             self.timers.insert((due, key));
         }
+
+        let failed = std::mem::take(&mut partition.failed_retries);
+        self.count_failed_retries(now, failed);
     }
 }
 
@@ -279,7 +293,7 @@ impl Strategy for WorkQueue {
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal> {
         let id = joining.member;
         let joined = self.members.join(now, joining)?;
-        self.count_crashes();
+        self.count_crashes(now);
         if let Some(Action::End { stream, .. }) = joined.replaced {
             self.loads.remove(&stream);
         }
@@ -292,9 +306,17 @@ impl Strategy for WorkQueue {
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
         self.loads.remove(&stream);
         self.sessions_at = now;
+
+        let member = self.members.id_of(stream);
         if let Some(id) = self.members.closed(stream, finished) {
-            self.count_crashes();
+            self.count_crashes(now);
             self.forget(id, now);
+        } else if let Some(id) = member {
+            for (key, partition) in &mut self.partitions {
+                if partition.free_unsent(id) {
+                    self.changed.insert(*key);
+                }
+            }
         }
     }
 
@@ -363,7 +385,7 @@ impl Strategy for WorkQueue {
         stored: &StoredPosition<'_>,
         change: JobChange,
     ) -> Result<JobState, JobRefusal> {
-        self.apply_job_change(now, request, stored.partition, change)
+        self.apply_job_change(now, request, stored, change)
     }
 
     fn take_event(&mut self, now: Duration, event: QueueEvent) {
@@ -400,6 +422,9 @@ impl Strategy for WorkQueue {
             ..
         } = partitions;
         let names: BTreeMap<_, _> = cluster.into_iter().collect();
+        let own = led.keys().filter(|key| names.contains_key(key)).count();
+        let leaders = names.len().div_ceil(own.max(1)).max(1);
+        self.turns.leaders = u32::try_from(leaders).expect("a cluster has fewer partitions");
 
         let ended = self.partitions.extract_if(.., |key, partition| {
             led.get(key).is_none_or(|led| led.term != partition.term)
@@ -514,7 +539,7 @@ impl Strategy for WorkQueue {
         // Each partition decides when it takes the leases back, because an earlier leader may have
         // had a later heartbeat from the member.
         if !self.members.take_expired(now).is_empty() {
-            self.count_crashes();
+            self.count_crashes(now);
             self.sessions_at = now;
         }
         while let Some((_, key)) = self.timers.first().filter(|(due, _)| *due <= now).copied() {
@@ -538,6 +563,12 @@ impl Strategy for WorkQueue {
         wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));
         wake = wake.min(self.sessions_at);
+        wake = wake.min(
+            self.turns
+                .yielding(now)
+                .first()
+                .map_or(wake, |(until, _)| *until),
+        );
         wake = wake.min(withheld_until.unwrap_or(wake));
         if !self.changed.is_empty() {
             wake = now;

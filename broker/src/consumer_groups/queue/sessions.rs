@@ -7,7 +7,6 @@ use quorate_protocol::MemberId;
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::strategy::attempts_max;
 use crate::consumer_groups::strategy::events::{Action, PartitionKey};
 
 impl WorkQueue {
@@ -67,8 +66,7 @@ impl WorkQueue {
 
     /// Counts a failed attempt for the record that each crashed member was handling. If that is
     /// unknown, marks all of its records as suspects.
-    pub(super) fn count_crashes(&mut self) {
-        let attempts_max = attempts_max(&self.settings);
+    pub(super) fn count_crashes(&mut self, now: Duration) {
         for crash in self.members.take_crashes() {
             let id = crash.member;
             // Clients before version 0.3 announce nothing, so the broker leases them the suspects
@@ -84,13 +82,13 @@ impl WorkQueue {
             for (key, partition) in &mut self.partitions {
                 if crash.ends_leases {
                     for offset in partition.attached_to(id) {
-                        partition.end_lease(offset);
+                        partition.return_lease(offset);
                     }
                 }
 
                 match running {
                     Some((of, record)) if of == *key => {
-                        partition.count_crash(id, record, attempts_max);
+                        partition.count_crash(id, record, &self.settings, now, self.wall_start);
                         self.changed.insert(*key);
                     }
                     Some(_) => {}

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::{
     Announce, Claim, DeliveryNumbers, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams,
-    MemberProcess, Settle, TopicPatterns, is_pattern, offset_ranges,
+    MemberProcess, MemberState, Settle, TopicPatterns, is_pattern, offset_ranges,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -231,6 +231,13 @@ impl Membership {
     pub(crate) async fn set_demand(&self, demand: Demand) -> bool {
         let stream = self.stream;
         let event = QueueEvent::Demand { stream, demand };
+        self.inputs.send(Input::Queue(event)).await.is_ok()
+    }
+
+    /// Forwards how the member of a work queue handles its records.
+    pub(crate) async fn set_state(&self, state: MemberState) -> bool {
+        let stream = self.stream;
+        let event = QueueEvent::State { stream, state };
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 

@@ -54,7 +54,7 @@ impl ConsumerGroups {
     ) -> Result<DeliveriesAnswered, GroupError> {
         if !matches!(
             request.mode,
-            HoldMode::TAKE | HoldMode::KEEP | HoldMode::RESUME
+            HoldMode::TAKE | HoldMode::TAKE_SEVERAL | HoldMode::KEEP | HoldMode::RESUME
         ) {
             let detail = format!("this broker knows no lease of the kind {:?}", request.mode);
             return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));

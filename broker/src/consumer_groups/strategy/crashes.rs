@@ -30,6 +30,13 @@ impl Crashes {
         }
     }
 
+    /// Makes a record one of [`Self::alone`].
+    pub(crate) fn isolate(&mut self, offset: Offset) {
+        while !self.alone().contains(offset) {
+            self.add(RangeSet::from_iter([(offset, offset.next())]));
+        }
+    }
+
     /// Forgets a range of settled records.
     pub(crate) fn forget(&mut self, start: Offset, end: Offset) {
         for known in self.by_count.iter_mut().take_while(|set| !set.is_empty()) {

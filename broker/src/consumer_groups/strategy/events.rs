@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     DeliveryNumbers, Demand, ErrorCode, Fetch, Generation, HoldMode, LentRecord, LoansAnswered,
-    MemberId, MemberProcess, Missed, Offset, PartitionId, ProducerEpoch, RangeSet, ReceiptsFailed,
-    RemoteWorker, SettleLoans, Suspects, Text, TopicId, TopicPatterns, delivery_id,
+    MemberId, MemberProcess, MemberState, Missed, Offset, PartitionId, ProducerEpoch, RangeSet,
+    ReceiptsFailed, RemoteWorker, SettleLoans, Suspects, Text, TopicId, TopicPatterns, delivery_id,
 };
 
 use crate::auth::PrincipalKey;
@@ -236,6 +236,11 @@ pub(crate) enum QueueEvent {
     Demand {
         stream: StreamNumber,
         demand: Demand,
+    },
+    /// How a member handles its records.
+    State {
+        stream: StreamNumber,
+        state: MemberState,
     },
     /// A member asks for a batch.
     Fetch { stream: StreamNumber, fetch: Fetch },

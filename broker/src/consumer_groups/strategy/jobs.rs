@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_protocol::{JobHolder, JobState, MemberId, Offset};
 
 use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// How many jobs of a partition are looked up at once. A list keeps as many of each partition.
 pub(crate) const JOBS_AT_ONCE: usize = 32;
@@ -18,6 +18,19 @@ pub(crate) struct StoredPosition<'a> {
     pub(crate) cursor: &'a GroupCursor,
     /// From the log start to the high watermark.
     pub(crate) records: Range<Offset>,
+}
+
+impl StoredPosition<'_> {
+    /// The change with which an operator parks a record. It keeps the reason of the last failure.
+    pub(crate) fn parking(&self, offset: Offset, attempts: u32) -> CursorChange {
+        let last = self.cursor.park_reason(offset);
+        let reason = last.map_or("an operator has parked it", |last| &last.reason);
+        CursorChange::Park {
+            offset,
+            attempts,
+            reason: reason.to_owned(),
+        }
+    }
 }
 
 /// Selects jobs of one partition.
@@ -102,6 +115,7 @@ impl FirstJobs {
 pub(crate) enum JobAction {
     Retry,
     Finish,
+    Park,
 }
 
 /// An action on one record.

@@ -5,6 +5,7 @@ pub(super) mod crashes;
 pub(super) mod events;
 pub(super) mod jobs;
 pub(super) mod members;
+pub(super) mod retry_policy;
 pub(super) mod session_remainder;
 
 use std::collections::BTreeMap;
@@ -24,16 +25,6 @@ use crate::partition::cursors::CursorChange;
 
 /// Backoff after a failed write.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// After how many failed attempts a broker parks a record; 0 = never. With a dead-letter topic, the
-/// next member publishes the copy.
-pub(crate) fn attempts_max(settings: &GroupSettings) -> u32 {
-    if settings.dead_letter.is_empty() {
-        settings.retry_attempts_max
-    } else {
-        0
-    }
-}
 
 /// Decides how the members of one group share the partitions that this broker leads. No I/O, no
 /// clock: events go in, and [`Self::poll`] returns the actions.

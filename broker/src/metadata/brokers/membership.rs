@@ -8,6 +8,7 @@ use quorate_protocol::{BrokerId, ErrorCode, ReplicaId};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::topology::{BrokerRecord, Topology};
+use crate::peers::{PeerStates, Reach};
 
 impl Metadata {
     /// Identifies the membership of the broker with this name. A broker that is replaced, or
@@ -37,6 +38,23 @@ impl Metadata {
             self.shared.config.id
         );
         Err(MetadataError::new(ErrorCode::STALE_TOPOLOGY, detail))
+    }
+
+    /// Resolves when the other broker with this name stops responding. It must respond first, so
+    /// that one failure has one effect.
+    pub(crate) async fn peer_lost(&self, name: &str) {
+        let id = registered(&self.topology(), name).map(|(id, _)| id);
+        if let (Ok(id), Some(peers)) = (id, &self.shared.proposer.directory().peers) {
+            let mut states = peers.states();
+            let is_up =
+                |states: &PeerStates| states.get(&id).is_some_and(|peer| peer.state == Reach::Up);
+
+            let was_up = states.wait_for(is_up).await.is_ok();
+            if was_up && states.wait_for(|states| !is_up(states)).await.is_ok() {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 }
 

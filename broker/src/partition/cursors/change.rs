@@ -22,9 +22,10 @@
 //! | 21 finish (level 6) | offset |
 //! | 22 back off (level 6) | offset, attempts, time of the failure, delay in ms, reason |
 //! | 23 replay (level 6) | offset, generation |
-//! | 24 deliver (level 7) | u128 member, length in ms, u8 timed, u8 has a worker, if so its principal, name and address; count, pairs of offset and number |
+//! | 24 deliver (level 7) | u128 member, length in ms, u8 kind (0 kept, 1 timed, from level 8 on 2 timed with neighbours), u8 has a worker, if so its principal, name and address; count, pairs of offset and number |
 //! | 25 return (level 7) | offset |
 //! | 26 rewind (level 7) | offset, count, pairs of gap and length |
+//! | 27 stores leases (level 8) | u128 member |
 //!
 //! [`CursorChange`] has their effects. A parked record counts as settled.
 
@@ -32,7 +33,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::internal::levels::{
-    CURSOR_DETAILS_LEVEL, DELIVERIES_LEVEL, JOB_ACTIONS_LEVEL, RETRY_REASONS_LEVEL,
+    CURSOR_DETAILS_LEVEL, DELIVERIES_LEVEL, JOB_ACTIONS_LEVEL, LEASE_NEIGHBOURS_LEVEL,
+    RETRY_REASONS_LEVEL,
 };
 use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
@@ -59,6 +61,7 @@ const REPLAY: u8 = 23;
 const DELIVER: u8 = 24;
 const RETURN: u8 = 25;
 const REWIND: u8 = 26;
+const STORES_LEASES: u8 = 27;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -187,6 +190,9 @@ pub(crate) enum CursorChange {
     /// are delivered again even if they are acknowledged, until a [`Self::Return`]. From feature
     /// level 7 on.
     Rewind { from: Offset, runs: Vec<(u32, u32)> },
+    /// Follows the first [`Self::Hold`] of a member that passes on no record before its
+    /// [`Self::Deliver`]. It holds until one of these finds no room. From feature level 8 on.
+    StoresLeases { member: MemberId },
 }
 
 impl CursorChange {
@@ -223,6 +229,10 @@ impl CursorChange {
             }),
             Self::Retry { .. } if level < JOB_ACTIONS_LEVEL => None,
             Self::Deliver { .. } | Self::Return { .. } if level < DELIVERIES_LEVEL => None,
+            Self::Deliver { mut terms, records } if level < LEASE_NEIGHBOURS_LEVEL => {
+                Arc::make_mut(&mut terms).has_neighbours = false;
+                Some(Self::Deliver { terms, records })
+            }
             change => Some(change),
         }
     }
@@ -248,6 +258,7 @@ impl CursorChange {
             Self::Deliver { .. } => DELIVER,
             Self::Return { .. } => RETURN,
             Self::Rewind { .. } => REWIND,
+            Self::StoresLeases { .. } => STORES_LEASES,
         }
     }
 
@@ -315,6 +326,7 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.varint(next.get());
             writer.varint(u64::from(generation.get()));
         }
+        CursorChange::StoresLeases { member } => writer.u128(member.get()),
         CursorChange::Reopen | CursorChange::End => {}
         CursorChange::Set(position) => writer.bytes(&position.to_bytes()),
         CursorChange::Park {
@@ -461,6 +473,9 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
             member: MemberId::new(reader.u128()?),
             session_ms: reader.varint_u32()?,
         },
+        STORES_LEASES => CursorChange::StoresLeases {
+            member: MemberId::new(reader.u128()?),
+        },
         REOPEN => CursorChange::Reopen,
         PARK => CursorChange::Park {
             offset: Offset::new(reader.varint()?),
@@ -508,6 +523,34 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changes_of_level_eight_have_stable_bytes() {
+        let member = MemberId::new(u128::MAX);
+        let terms = Arc::new(LeaseTerms {
+            member,
+            length_ms: 9,
+            is_timed: true,
+            has_neighbours: true,
+            worker: None,
+        });
+        let deliver = CursorChange::Deliver {
+            terms,
+            records: Vec::new(),
+        };
+
+        for (change, level, tag, fields) in [
+            (CursorChange::StoresLeases { member }, 8, 27, &[][..]),
+            (deliver.clone(), 8, 24, &[9, 2, 0, 0]),
+            (deliver, 7, 24, &[9, 1, 0, 0]),
+        ] {
+            let changes = [(ConsumerGroupId::new(1), change.at_level(level).unwrap())];
+            let stored = [&[1, 1, tag, 1][..], &[0xff; 16], fields].concat();
+
+            assert_eq!(encode_changes(&changes), stored);
+            assert_eq!(decode_changes(&stored).unwrap(), changes);
+        }
+    }
 
     #[test]
     fn clock_that_was_ahead_does_not_lengthen_the_delay() {

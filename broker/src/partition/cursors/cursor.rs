@@ -17,6 +17,7 @@ use crate::partition::cursors::deliveries::{
     DELIVERIES_MAX, LeaseTerms, StoredDeliveries, StoredDelivery,
 };
 use crate::partition::cursors::details::{BLOCK, CursorDetails, ParkReason};
+use crate::partition::cursors::holders::StoredHolder;
 use crate::partition::cursors::offset_set::OffsetSet;
 use crate::partition::cursors::usage::{Evictable, Usage};
 
@@ -43,9 +44,8 @@ pub(crate) struct GroupCursor {
     failed: BTreeMap<Offset, FailedAttempts>,
     /// Records that were parked. They count as settled.
     parked: OffsetSet,
-    /// The consumers that may hold records of a work queue, with their session timeouts in
-    /// milliseconds.
-    holders: BTreeMap<MemberId, u32>,
+    /// The consumers that may hold records of a work queue.
+    holders: BTreeMap<MemberId, StoredHolder>,
     pub(super) details: CursorDetails,
     pub(crate) deliveries: StoredDeliveries,
     /// Records that were running at a [`CursorChange::Rewind`], and were not delivered since.
@@ -212,10 +212,10 @@ impl GroupCursor {
     }
 
     /// The consumers that may hold records of a work queue.
-    pub(crate) fn holders(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (MemberId, StoredHolder)> + '_ {
         self.holders
             .iter()
-            .map(|(member, session_ms)| (*member, *session_ms))
+            .map(|(member, holder)| (*member, *holder))
     }
 
     /// The changes that forget the parked records below the start of the log. They settle only what
@@ -281,7 +281,9 @@ impl GroupCursor {
                 self.details.deferred.pop_last();
             }
             Evictable::Deliveries => {
-                self.deliveries.pop_last();
+                if let Some((_, delivery)) = self.deliveries.pop_last() {
+                    self.set_stores_leases(delivery.terms.member, false);
+                }
             }
             Evictable::Holders => {
                 self.holders.pop_last();
@@ -341,6 +343,7 @@ impl GroupCursor {
             CursorChange::Rewind { from, runs } => self.rewind(from, &runs),
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
+            CursorChange::StoresLeases { member } => self.set_stores_leases(member, true),
             CursorChange::Reopen => self.reopen(),
             CursorChange::Replay { from, generation } => self.replay(from, generation),
             CursorChange::Retry {
@@ -374,11 +377,19 @@ impl GroupCursor {
         for (offset, number) in records {
             let has_room =
                 self.deliveries.len() < DELIVERIES_MAX || self.deliveries.contains_key(&offset);
-            if has_room && self.is_unsettled(offset) {
+            if !has_room {
+                self.set_stores_leases(terms.member, false);
+            } else if self.is_unsettled(offset) {
                 let terms = Arc::clone(terms);
                 self.deliveries
                     .insert(offset, StoredDelivery { number, terms });
             }
+        }
+    }
+
+    fn set_stores_leases(&mut self, member: MemberId, stores_leases: bool) {
+        if let Some(holder) = self.holders.get_mut(&member) {
+            holder.stores_leases = stores_leases;
         }
     }
 
@@ -393,7 +404,7 @@ impl GroupCursor {
             return;
         }
         if self.holders.len() < HOLDERS_MAX || self.holders.contains_key(&member) {
-            self.holders.insert(member, session_ms);
+            self.holders.entry(member).or_default().session_ms = session_ms;
         }
     }
 
@@ -478,9 +489,9 @@ impl GroupCursor {
         }
         self.parked.encode(writer);
         writer.count(self.holders.len());
-        for (member, session_ms) in &self.holders {
+        for (member, holder) in &self.holders {
             writer.u128(member.get());
-            writer.varint(u64::from(*session_ms));
+            holder.encode(writer);
         }
     }
 
@@ -521,7 +532,7 @@ fn decode_failed(reader: &mut Reader<'_>) -> Result<BTreeMap<Offset, FailedAttem
     Ok(failed)
 }
 
-fn decode_holders(reader: &mut Reader<'_>) -> Result<BTreeMap<MemberId, u32>, CodecError> {
+fn decode_holders(reader: &mut Reader<'_>) -> Result<BTreeMap<MemberId, StoredHolder>, CodecError> {
     let mut holders = BTreeMap::new();
     for _ in 0..reader.count("members", HOLDERS_MAX)? {
         let member = MemberId::new(reader.u128()?);
@@ -531,7 +542,7 @@ fn decode_holders(reader: &mut Reader<'_>) -> Result<BTreeMap<MemberId, u32>, Co
         {
             return Err(CodecError::Invalid("the members are not in order"));
         }
-        holders.insert(member, reader.varint_u32()?);
+        holders.insert(member, StoredHolder::decode(reader)?);
     }
     Ok(holders)
 }

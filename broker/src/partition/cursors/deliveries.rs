@@ -10,6 +10,11 @@ use crate::partition::codec::{CodecError, Reader, Writer};
 /// How many deliveries a cursor remembers.
 pub(super) const DELIVERIES_MAX: usize = 10_000;
 
+// The kinds of leases, as they are stored.
+const KEPT: u8 = 0;
+const TIMED: u8 = 1;
+const TIMED_WITH_NEIGHBOURS: u8 = 2;
+
 /// What the leases of one request have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseTerms {
@@ -18,8 +23,10 @@ pub(crate) struct LeaseTerms {
     /// How long a lease lasts once no member holds its record.
     pub(crate) length_ms: u64,
     /// Whether its expiry is a failed attempt. Such a lease is also among the cursor's failures,
-    /// with its start. Any other one starts again at each new leader, as a session does.
+    /// with its start, if they have room. Any other one starts again at each new leader.
     pub(crate) is_timed: bool,
+    /// Whether the worker of a timed lease has got other records with it, of any partition.
+    pub(crate) has_neighbours: bool,
     /// The principal and the process that have the receipts.
     pub(crate) worker: Option<(Text<256>, RemoteWorker)>,
 }
@@ -31,7 +38,11 @@ impl LeaseTerms {
     pub(super) fn encode(&self, writer: &mut Writer) {
         writer.u128(self.member.get());
         writer.varint(self.length_ms);
-        writer.u8(u8::from(self.is_timed));
+        writer.u8(match (self.is_timed, self.has_neighbours) {
+            (false, _) => KEPT,
+            (true, false) => TIMED,
+            (true, true) => TIMED_WITH_NEIGHBOURS,
+        });
 
         writer.u8(u8::from(self.worker.is_some()));
         if let Some((principal, worker)) = &self.worker {
@@ -42,10 +53,18 @@ impl LeaseTerms {
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Arc<Self>, CodecError> {
+        let member = MemberId::new(reader.u128()?);
+        let length_ms = reader.varint()?;
+        let kind = reader.u8()?;
+        if kind > TIMED_WITH_NEIGHBOURS {
+            return Err(CodecError::Invalid("unknown kind of a lease"));
+        }
+
         let mut terms = Self {
-            member: MemberId::new(reader.u128()?),
-            length_ms: reader.varint()?,
-            is_timed: reader.flag()?,
+            member,
+            length_ms,
+            is_timed: kind != KEPT,
+            has_neighbours: kind == TIMED_WITH_NEIGHBOURS,
             worker: None,
         };
 

@@ -8,6 +8,7 @@ mod change;
 mod cursor;
 mod deliveries;
 mod details;
+mod holders;
 mod offset_set;
 mod usage;
 
@@ -24,6 +25,7 @@ use crate::partition::cursors::deliveries::DELIVERIES_MAX;
 pub(crate) use crate::partition::cursors::deliveries::{LeaseTerms, StoredDelivery};
 pub(crate) use crate::partition::cursors::details::BLOCK;
 use crate::partition::cursors::details::CursorDetails;
+pub(crate) use crate::partition::cursors::holders::StoredHolder;
 use crate::partition::cursors::offset_set::OffsetSet;
 use crate::partition::cursors::usage::{Evictable, OFFSET_BYTES_MAX, OFFSET_BYTES_SHARE, Usage};
 
@@ -297,6 +299,9 @@ mod tests {
                 from,
                 generation: Generation::new(generation),
             }),
+            (0_u128..5).prop_map(|member| CursorChange::StoresLeases {
+                member: MemberId::new(member)
+            }),
             Just(CursorChange::Reopen),
             (offset(), 1_u32..20).prop_map(|(offset, attempts)| CursorChange::Park {
                 offset,
@@ -517,6 +522,7 @@ mod tests {
             member: MemberId::new(7),
             length_ms: 6,
             is_timed: false,
+            has_neighbours: false,
             worker: Some((Text::clipped("p"), worker)),
         };
         CursorChange::Deliver {

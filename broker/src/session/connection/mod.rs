@@ -180,6 +180,19 @@ impl Session {
         }
     }
 
+    /// Resolves if the client is the gateway of another broker, and that stops responding.
+    pub(crate) async fn gateway_lost(&self) {
+        match self.params.membership {
+            Some(_) => {
+                self.service
+                    .metadata()
+                    .peer_lost(self.connection.principal().name())
+                    .await
+            }
+            None => std::future::pending().await,
+        }
+    }
+
     /// Whether the client has an optional feature.
     pub(crate) fn has_feature(&self, feature: u64) -> bool {
         self.params.features & feature != 0

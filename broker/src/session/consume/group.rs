@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::levels::STORED_LEASES_LEVEL;
 use quorate_protocol::{
     Access, Announce, Capacity, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode,
     FEATURE_CALLERS, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_JOBS, FRAME_HEADER_LEN,
     Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind, Limits,
-    MemberName, MemberProcess, MemberWorker, Message, Offset, Permission, Ping, Pong, ProducerId,
-    RemoteWorker, Settle, StreamAccept, StreamOpen, Text,
+    MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission, Ping, Pong,
+    ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text,
 };
 use tokio::sync::mpsc;
 
@@ -241,6 +242,8 @@ async fn run(
     let throttle = session.throttle(Direction::Deliver);
     membership.limit(throttle, session.holder()).await;
     let mut waiting = Vec::new();
+    let mut gateway_lost = Box::pin(session.gateway_lost());
+
     loop {
         tokio::select! {
             received = frames.recv_many(&mut waiting, FRAMES_AT_ONCE) => match received {
@@ -253,7 +256,7 @@ async fn run(
             },
             frame = stream.receiver.next() => match frame? {
                 Some(frame) => {
-                    if !take(stream, &membership, &frame).await? {
+                    if !take(session, stream, &membership, &frame).await? {
                         // If the group was deleted, the frame that says so is among the last ones.
                         while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
                             adapt_settings(session, group, &membership, &mut waiting);
@@ -269,12 +272,19 @@ async fn run(
                 }
             },
             () = session.ending() => return end(stream, &session.expiry_reason()).await,
+            // Until its heartbeats are missed, a dead gateway would get and keep further records.
+            () = &mut gateway_lost => {
+                drop(membership);
+                let detail = "the broker of this gateway has stopped responding";
+                return end(stream, &Refusal::new(ErrorCode::SESSION_EXPIRED, detail)).await;
+            }
         }
     }
 }
 
 /// Handles a frame of the member. Returns false if the group has ended on this broker.
 async fn take(
+    session: &Session,
     stream: &mut Stream,
     membership: &Membership,
     frame: &ReceivedFrame,
@@ -304,6 +314,12 @@ async fn take(
         Kind::DEMAND => {
             let demand = Demand::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.set_demand(demand).await)
+        }
+        Kind::MEMBER_STATE => {
+            let mut state = MemberState::decode_frame(&frame.header, &frame.body)?;
+            state.stores_leases &=
+                session.service().metadata().feature_level() >= STORED_LEASES_LEVEL;
+            Ok(membership.set_state(state).await)
         }
         Kind::FETCH => {
             let fetch = Fetch::decode_frame(&frame.header, &frame.body)?;

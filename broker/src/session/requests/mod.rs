@@ -91,8 +91,9 @@ impl DecodedRequest {
                 if let AddedRequest::ChangeTopicQuota(wanted, _) = request {
                     quotas::describe_topic_quota(wanted, &mut action);
                 }
-                if let AddedRequest::RetryJob(wanted, _) | AddedRequest::FinishJob(wanted, _) =
-                    request
+                if let AddedRequest::RetryJob(wanted, _)
+                | AddedRequest::FinishJob(wanted, _)
+                | AddedRequest::ParkJob(wanted, _) = request
                 {
                     action.detail = groups::record_of(wanted);
                 }
@@ -397,6 +398,9 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
         AddedRequest::RetryJob(r, rpc) => {
             rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?)
+        }
+        AddedRequest::ParkJob(r, rpc) => {
+            rpc.reply(&groups::change_job(at, r, JobAction::Park).await?)
         }
         AddedRequest::FinishJob(r, rpc) => {
             rpc.reply(&groups::change_job(at, r, JobAction::Finish).await?)

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate::Admin;
 use quorate_json::{GroupDetailsView, GroupPartitionView, MemberDetailsView};
 
-use crate::client::settings::{ConnectionOptions, Settings};
+use crate::client::settings::ConnectionOptions;
+use crate::commands::group::failing::{failing_query, report_failing};
 use crate::commands::group::incomplete::report;
 use crate::commands::group::status;
 use crate::failure::{Exit, Failure};
@@ -23,18 +25,34 @@ pub(crate) struct Arguments {
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(&arguments.connection)?;
-    runtime::run(describe(&arguments.name, &settings, &invocation.output))
+    runtime::run(settings.with_client(async |client| {
+        describe(&arguments.name, &client.admin(), &invocation.output).await
+    }))
 }
 
-async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
-    let described = settings
-        .with_client(async |client| Ok(client.admin().partial_group(name).await?))
-        .await?;
+async fn describe(name: &str, admin: &Admin, output: &Output) -> Result<Exit, Failure> {
+    let described = admin.partial_group(name).await?;
     let view = GroupDetailsView::from(&described);
     if output.is_json() {
         output.object(&view)?;
     } else {
         print(&view, output)?;
+        output.flush()?;
+    }
+
+    // Without a leader, the list would wait for it a second time.
+    if !output.is_json()
+        && described.missing.is_none()
+        && view.partitions.iter().any(|at| at.lag > 0)
+    {
+        let order = view
+            .settings
+            .get("order")
+            .map_or("partition", String::as_str);
+        match admin.jobs(name, &failing_query()).await {
+            Ok(page) => report_failing(name, order, &page.found, output),
+            Err(error) => output.warning(&error.into()),
+        }
     }
     for topic in &view.unknown_topics {
         let message = format!("a member consumes `{topic}`, and there is no such topic");

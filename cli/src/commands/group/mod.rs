@@ -4,10 +4,12 @@ mod configure;
 mod delete;
 mod describe;
 mod drop;
+mod failing;
 mod incomplete;
 mod job_change;
 mod jobs;
 mod list;
+mod park;
 mod parked;
 mod pause;
 mod redrive;
@@ -43,6 +45,8 @@ pub(crate) enum Command {
     Retry(job_change::Arguments),
     /// Mark one unfinished message as done, whatever its state
     Done(job_change::DoneArguments),
+    /// Park all messages that have failed at least N times
+    Park(park::Arguments),
     /// List the messages that a group has parked, with attempts and reasons
     #[command(alias = "aside")]
     Parked(parked::Arguments),
@@ -66,6 +70,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Jobs(arguments) => jobs::run(&arguments, invocation),
         Command::Retry(arguments) => job_change::retry(&arguments, invocation),
         Command::Done(arguments) => job_change::finish(&arguments, invocation),
+        Command::Park(arguments) => park::run(&arguments, invocation),
         Command::Parked(arguments) => parked::run(&arguments, invocation),
         Command::List(arguments) => list::run(arguments, invocation),
         Command::Describe(arguments) => describe::run(arguments, invocation),

@@ -20,7 +20,7 @@ pub(crate) struct Arguments {
     /// Publish each of the group's dead letters once to its original topic, with its original
     /// result id. Other groups skip the copy, but plain subscribers, members older than 0.7 and all
     /// groups of a compacted topic get it too. The topic quorate.redrives.DEAD_LETTER_TOPIC records
-    /// which dead letters were moved
+    /// which dead letters were moved. One whose key has changed in a compacted topic is skipped
     #[arg(long, conflicts_with = "topic")]
     dead_letters: bool,
     /// Count the messages, change nothing

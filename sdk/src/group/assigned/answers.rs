@@ -21,8 +21,7 @@ impl Assigned {
     pub(in crate::group) fn owns(&self, delivered: &Delivered) -> bool {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        let is_late = self.options.handle_timeout.is_some() && state.holding(delivered).is_none();
-        !is_late && state.owned(delivered, now).is_some()
+        state.holding(delivered).is_some() && state.owned(delivered, now).is_some()
     }
 
     /// Restarts a record's handle timeout. Returns false if the record goes to another member.
@@ -75,11 +74,17 @@ impl Assigned {
         let Some(owned) = state.holding(delivered) else {
             return (false, was_open);
         };
+        let failed_since = counts
+            .then(|| owned.progress.delivered_at(offset))
+            .flatten();
         owned.answer(offset, answer, rules, now);
         let broker = owned.broker;
         let recalled = owned.progress.recalled;
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
 
+        if let Some(since) = failed_since {
+            state.note_wasted(delivered.attempt, now.saturating_sub(since), now);
+        }
         state.rate.add(now);
         state.lost.is_recent &= failed;
         let full = state.in_flight >= self.options.in_flight_max();

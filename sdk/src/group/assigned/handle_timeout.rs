@@ -41,7 +41,7 @@ impl Assigned {
         let mut late = Vec::new();
         let since = now.checked_sub(timeout);
         for (key, owned) in &mut state.partitions {
-            for (offset, _) in since
+            for (offset, attempt) in since
                 .map(|since| owned.progress.delivered_before(since))
                 .unwrap_or_default()
             {
@@ -52,12 +52,13 @@ impl Assigned {
                     .lost
                     .withdraw(owned::late(&format!("{topic}/{}", key.1)));
                 owned.answer(offset, Answer::Overdue, rules, now);
-                state.in_flight = state.in_flight.saturating_sub(1);
-                late.push((owned.broker, *key, offset));
+                late.push((owned.broker, *key, offset, attempt));
             }
         }
 
-        for (broker, key, offset) in &late {
+        for (broker, key, offset, attempt) in &late {
+            state.note_wasted(*attempt, timeout, now);
+            state.in_flight = state.in_flight.saturating_sub(1);
             state.finished(now, *key, Some(*offset), true);
             state.add_urgent_work(*broker);
         }

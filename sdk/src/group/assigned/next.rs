@@ -11,7 +11,7 @@ use crate::group::assigned::turns::earliest;
 use crate::group::circuit_breaker::Trial;
 use crate::group::owned::{Delivered, NextDelivery, Taking, Wanted};
 use crate::group::progress::Answer;
-use crate::group::state::Ending;
+use crate::group::state::{AssignedState, Ending};
 
 /// How far this clock may lag behind that of a broker that schedules delayed records.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
@@ -118,26 +118,41 @@ impl Assigned {
             }
         }
 
-        let wanted = Wanted {
-            one: taking == Taking::Independent,
-            untried: retry_at.is_some(),
-        };
-        let waiting = state.guard.waiting.take();
-        let next = match waiting.map(|key| state.next_of(key, now, wanted)) {
-            Some(NextDelivery::Item(item)) => NextDelivery::Item(item),
-            _ if state.has_priority => {
-                state.next_by_priority(now, wanted, taking, self.options.leases_max())
-            }
-            _ => state.next_in_turn(now, wanted),
+        let untried = retry_at.is_some();
+        let next = if untried || state.is_work_queue() {
+            self.choose(state, now, untried.then_some(0), taking)
+        } else {
+            self.choose_in_partition_order(state, now, taking)
         };
 
         match next {
             NextDelivery::Item(Ok(delivered)) => state.hand_out(delivered, now, taking),
             NextDelivery::Wait(wake) => {
-                state.note_waiting(wanted.untried);
+                state.note_waiting(now, untried);
                 NextDelivery::Wait(earliest(wake, retry_at))
             }
             next => next,
+        }
+    }
+
+    #[inline]
+    pub(super) fn choose(
+        &self,
+        state: &mut AssignedState,
+        now: Duration,
+        failures_max: Option<u32>,
+        taking: Taking,
+    ) -> NextDelivery {
+        let one = taking == Taking::Independent;
+        let wanted = Wanted { one, failures_max };
+
+        let waiting = state.guard.waiting.take();
+        match waiting.map(|key| state.next_of(key, now, wanted)) {
+            Some(NextDelivery::Item(item)) => NextDelivery::Item(item),
+            _ if state.has_priority => {
+                state.next_by_priority(now, wanted, taking, self.options.leases_max())
+            }
+            _ => state.next_in_turn(now, wanted),
         }
     }
 }

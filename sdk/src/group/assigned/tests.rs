@@ -150,7 +150,7 @@ fn waiting_program_wakes_a_stream_that_has_planned_to_send() {
     let work = state.brokers[&BROKER].work.subscribe();
     state.add_work(BROKER);
     assert!(!work.has_changed().unwrap());
-    state.note_waiting(false);
+    state.note_waiting(Duration::ZERO, false);
     assert!(work.has_changed().unwrap());
 }
 

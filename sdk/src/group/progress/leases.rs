@@ -23,6 +23,8 @@ impl PartitionProgress {
         if let Some(leases) = &mut self.leases {
             for (from, to) in ranges {
                 leases.open.insert(*from, *to);
+                // The broker has taken these back by itself. Their return would end the new lease.
+                leases.returned.remove(*from, *to);
                 // Attempt counts from before a redrive no longer apply.
                 let range = *from..*to;
                 self.attempts.retain(|offset, _| !range.contains(offset));

@@ -29,7 +29,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{BrokerId, Demand};
+use quorate_protocol::{BrokerId, Demand, MemberState};
 
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
@@ -71,7 +71,9 @@ fn share(ahead: usize, leaders: usize, sent: usize, all: usize) -> usize {
 impl AssignedState {
     /// Notes that the application waits for a record, and lets the brokers know that it has
     /// capacity.
-    pub(in crate::group) fn note_waiting(&mut self, untried: bool) {
+    pub(in crate::group) fn note_waiting(&mut self, now: Duration, untried: bool) {
+        self.occupation.note_free_slot(now);
+
         let is_known = self.interest == Interest::Waiting && self.wants_untried == untried;
         if self.is_work_queue() && !is_known {
             self.interest = Interest::Waiting;
@@ -180,6 +182,31 @@ impl AssignedState {
 }
 
 impl Assigned {
+    /// What the brokers have to know besides the demand, and when that changes by itself.
+    pub(in crate::group) fn member_state(&self) -> (MemberState, Option<Duration>) {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        let rtt = state
+            .brokers
+            .values()
+            .fold(Duration::ZERO, |rtt, session| rtt.max(session.rtt));
+        let is_asking = state.wants_record();
+
+        let is_occupied = state.occupation.check(now, is_asking, rtt);
+        let changes_at = state
+            .occupation
+            .ends_at(rtt)
+            .filter(|_| is_occupied && is_asking);
+        let stores_leases = state.stores_leases;
+        (
+            MemberState {
+                stores_leases,
+                is_occupied,
+            },
+            changes_at,
+        )
+    }
+
     /// How many records a broker may lease: those in flight, and about as many as the application
     /// handles in the next few hundred milliseconds, or the batch that it waits for. Returns the
     /// prefetched records of a slow application to the broker.

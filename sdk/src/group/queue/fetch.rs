@@ -50,13 +50,13 @@ impl AssignedState {
     }
 
     /// Tells the brokers that the application waits for `records`.
-    fn want(&mut self, records: usize) {
+    fn want(&mut self, now: Duration, records: usize) {
         if std::mem::replace(&mut self.batch.wanted, records) != records {
             self.brokers
                 .values_mut()
                 .for_each(BrokerSession::add_urgent_work);
         }
-        self.note_waiting(self.wants_untried);
+        self.note_waiting(now, self.wants_untried);
     }
 
     /// A slow application that polls without waiting finds only prefetched records, so the member
@@ -89,7 +89,7 @@ impl AssignedState {
         if round.is_none() && ready > 0 && blocked > 0 && is_recent {
             return None;
         }
-        self.want(max);
+        self.want(now, max);
         match round {
             _ if wait == BatchWait::Never => None,
             Some(_) if awaited.is_some() => awaited,

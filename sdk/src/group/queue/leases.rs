@@ -100,6 +100,7 @@ impl Assigned {
         session
             .received
             .add_many(now, usize::try_from(records).unwrap_or_default());
+        state.occupation.has_retries |= !lend.failed.is_empty();
         state.offered = state
             .offered
             .or_else(|| state.wants_record().then_some(now));

@@ -1,5 +1,6 @@
 //! Sends the answers for records of one partition to its current leader.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use quorate_protocol::{
@@ -157,8 +158,12 @@ async fn ask_broker(
 ) -> Result<DeliveriesAnswered> {
     let limit = core.options.client.request_timeout;
     if link.knows_deliveries {
+        let mut request = Cow::Borrowed(request);
+        if request.mode == HoldMode::TAKE_SEVERAL && !link.knows_member_state {
+            request.to_mut().mode = HoldMode::TAKE;
+        }
         return core
-            .request(link, rpc::ANSWER_DELIVERIES, request, limit)
+            .request(link, rpc::ANSWER_DELIVERIES, &*request, limit)
             .await;
     }
 

@@ -27,6 +27,11 @@ impl Group {
         time: Duration,
         worker: &RemoteWorker,
     ) -> impl Future<Output = Result<Vec<(GroupRecord, LoanReceipt)>>> + Send + use<> {
+        let mode = match mode {
+            HoldMode::TAKE if records.len() > 1 => HoldMode::TAKE_SEVERAL,
+            mode => mode,
+        };
+
         let goes_back = Arc::new(AtomicBool::new(true));
         let with_receipts = records.into_iter().map(|mut record| {
             record.is_cancelled = Some(Arc::clone(&goes_back));

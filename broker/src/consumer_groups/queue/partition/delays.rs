@@ -29,11 +29,10 @@ impl QueuePartition {
         }
     }
 
-    /// The number of free records that are known to be due.
+    /// The number of untried records that are known to be due.
     fn timed(&self) -> u64 {
         self.free
-            .all()
-            .len()
+            .untried()
             .saturating_sub(self.end.distance_from(self.timed_below))
     }
 

@@ -1,21 +1,26 @@
-//! The failed records of a work queue partition: their attempts, and their waits for the end of a
-//! backoff or of a receipt lease.
+//! The failed records of a work queue partition: their attempts, their waits for the end of a
+//! backoff or of a receipt lease, and their order afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_protocol::{JobState, MemberId, Offset, RangeSet};
 
+use crate::consumer_groups::queue::retry_turns::{FailureHistory, RetryClass};
 use crate::consumer_groups::strategy::jobs::KnownJob;
 
 /// Maximum failed records in one lease.
-const LISTED_MAX: usize = 1_024;
+pub(super) const LISTED_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
 struct RetryState {
-    attempts: u32,
+    history: FailureHistory,
     /// When the backoff or the receipt lease ends.
     due: Option<Duration>,
+    /// Its place among the due retries of its class.
+    place: u64,
+    /// When this leader has last leased it.
+    started: Option<Duration>,
 }
 
 /// The failed records of one partition.
@@ -25,33 +30,100 @@ pub(super) struct FailedAttempts {
     waiting: BTreeSet<(Duration, Offset)>,
     /// The records with at least one failed attempt.
     tried: RangeSet,
+    /// Those of them that do not wait, by their places. A record keeps its place while a member
+    /// holds it, because that may return it.
+    due: BTreeMap<RetryClass, BTreeMap<u64, Offset>>,
+    last_place: u64,
     /// The records whose last attempt an operator has ended, each with the member that held it.
     pub(super) revoked: BTreeMap<Offset, MemberId>,
 }
 
 impl FailedAttempts {
-    /// Records that `attempts` attempts have failed. With `due`, the record backs off until then.
-    pub(super) fn add(&mut self, offset: Offset, attempts: u32, due: Option<Duration>) {
+    /// Sets the failed attempts of a record, which is then due.
+    pub(super) fn add(&mut self, offset: Offset, history: FailureHistory) {
         self.forget(offset, offset.next());
-        self.waiting.extend(due.map(|due| (due, offset)));
-        self.records.insert(offset, RetryState { attempts, due });
-        if attempts > 0 {
+        self.records.entry(offset).or_default().history = history;
+        if history.attempts > 0 {
             self.tried.insert(offset, offset.next());
+        }
+        self.enqueue(offset);
+    }
+
+    fn enqueue(&mut self, offset: Offset) {
+        if let Some(record) = self.records.get_mut(&offset)
+            && let Some(class) = record.history.class()
+        {
+            self.last_place += 1;
+            record.place = self.last_place;
+            self.due
+                .entry(class)
+                .or_default()
+                .insert(record.place, offset);
+        }
+    }
+
+    /// Takes a record from the waiting or the due ones.
+    fn dequeue(&mut self, offset: Offset) {
+        let Some(record) = self.records.get_mut(&offset) else {
+            return;
+        };
+        if let Some(due) = record.due.take() {
+            self.waiting.remove(&(due, offset));
+        } else if let Some(line) = record
+            .history
+            .class()
+            .and_then(|class| self.due.get_mut(&class))
+        {
+            line.remove(&record.place);
         }
     }
 
     /// Makes a record wait until `due`, without counting an attempt.
     pub(super) fn wait(&mut self, offset: Offset, due: Duration) {
-        self.end_wait(offset);
+        self.dequeue(offset);
         self.records.entry(offset).or_default().due = Some(due);
         self.waiting.insert((due, offset));
     }
 
-    pub(super) fn end_wait(&mut self, offset: Offset) {
-        let record = self.records.get_mut(&offset);
-        if let Some(due) = record.and_then(|record| record.due.take()) {
-            self.waiting.remove(&(due, offset));
+    /// Returns when the wait would have ended, if there is one.
+    pub(super) fn end_wait(&mut self, offset: Offset) -> Option<Duration> {
+        let due = self.records.get(&offset)?.due?;
+        self.dequeue(offset);
+        self.enqueue(offset);
+        Some(due)
+    }
+
+    /// The number of retries that are due, or held by members.
+    pub(super) fn due(&self) -> u64 {
+        self.due.values().map(|line| line.len() as u64).sum()
+    }
+
+    /// The classes of these retries, in ascending order.
+    pub(super) fn due_classes(&self) -> impl Iterator<Item = RetryClass> {
+        let lines = self.due.iter().filter(|(_, line)| !line.is_empty());
+        lines.map(|(class, _)| *class)
+    }
+
+    /// The retries of one of [`Self::due_classes`], in the order in which they became due.
+    pub(super) fn due_in(&self, class: RetryClass) -> impl Iterator<Item = Offset> {
+        self.due[&class].values().copied()
+    }
+
+    pub(super) fn history(&self, offset: Offset) -> FailureHistory {
+        let record = self.records.get(&offset);
+        record.map(|record| record.history).unwrap_or_default()
+    }
+
+    pub(super) fn note_start(&mut self, now: Duration, leased: &RangeSet) {
+        for (from, to) in leased.iter() {
+            for (_, record) in self.records.range_mut(from..to) {
+                record.started = Some(now);
+            }
         }
+    }
+
+    pub(super) fn started(&self, offset: Offset) -> Option<Duration> {
+        self.records.get(&offset)?.started
     }
 
     pub(super) fn is_waiting(&self, offset: Offset) -> bool {
@@ -78,9 +150,8 @@ impl FailedAttempts {
         while let Some((offset, _)) = self.records.range(start..end).next() {
             let offset = *offset;
             self.revoked.remove(&offset);
-            if let Some(RetryState { due: Some(due), .. }) = self.records.remove(&offset) {
-                self.waiting.remove(&(due, offset));
-            }
+            self.dequeue(offset);
+            self.records.remove(&offset);
         }
     }
 
@@ -90,12 +161,8 @@ impl FailedAttempts {
         if due > now {
             return None;
         }
-        self.waiting.pop_first();
-        let record = self
-            .records
-            .get_mut(&offset)
+        self.end_wait(offset)
             .expect("a record that is forgotten stops waiting");
-        record.due = None;
         Some(offset)
     }
 
@@ -126,7 +193,7 @@ impl FailedAttempts {
         self.records
             .range(from..)
             .map(move |(offset, record)| KnownJob {
-                attempts: record.attempts,
+                attempts: record.history.attempts,
                 due: record.due.map(|due| wall_start.saturating_add(due)),
                 ..KnownJob::new(*offset, JobState::RETRYING)
             })
@@ -139,8 +206,7 @@ impl FailedAttempts {
 
     /// How many attempts have failed for a record.
     pub(super) fn attempts(&self, offset: Offset) -> u32 {
-        let record = self.records.get(&offset);
-        record.map_or(0, |record| record.attempts)
+        self.history(offset).attempts
     }
 
     /// Maximum records in the next lease. A member restarts the attempt count of any record that
@@ -156,6 +222,6 @@ impl FailedAttempts {
     /// The failed attempts of the records in a range.
     pub(super) fn listed(&self, from: Offset, to: Offset) -> impl Iterator<Item = (Offset, u32)> {
         let failed = self.records.range(from..to).take(LISTED_MAX);
-        failed.map(|(offset, record)| (*offset, record.attempts))
+        failed.map(|(offset, record)| (*offset, record.history.attempts))
     }
 }

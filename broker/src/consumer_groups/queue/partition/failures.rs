@@ -1,12 +1,16 @@
-//! Failed attempts: reported by a member, or caused by its crash.
+//! Failed attempts: reported by a member, or caused by its crash. All take `count_failure`.
 
 use std::time::Duration;
 
-use quorate_protocol::{FailedRecord, LentRecord, MemberId, Offset, RangeSet, is_delivery_of};
+use quorate_protocol::{
+    FailedRecord, GroupSettings, LentRecord, MemberId, Offset, RangeSet, is_delivery_of,
+};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::queue::retry_turns::{FailedRetry, FailureHistory, RetryClass};
 use crate::consumer_groups::strategy::members::CRASH_REASON;
-use crate::partition::cursors::{CursorChange, GroupCursor, RetryDelay};
+use crate::consumer_groups::strategy::retry_policy::{after_silence, stored_failure};
+use crate::partition::cursors::{FAILED_MAX, GroupCursor};
 
 impl QueuePartition {
     /// Loads the persisted failures. The log counts the attempt of a timed lease among them.
@@ -16,18 +20,33 @@ impl QueuePartition {
         now: Duration,
         wall_start: Duration,
     ) {
-        for (offset, failure) in cursor.failed() {
-            let due = now + failure.delay.left(wall_start + now);
+        // In the order of offsets, each new leader would begin with the same retries.
+        let mut failures: Vec<_> = cursor.failed().collect();
+        failures.sort_by_key(|(_, failure)| failure.delay.since_us);
+        // A full list gets shorter when jobs succeed, so half of it may mean that it was full.
+        if failures.len() > FAILED_MAX / 2 {
+            self.unrecorded_below = cursor.reach();
+        }
+
+        for (offset, failure) in failures {
             let is_leased = cursor.lessee(offset).is_some();
-            let due = (is_leased || due > now).then_some(due);
-            if due.is_some() {
+            let attempts = failure.attempts.saturating_sub(u32::from(is_leased));
+            self.failed.add(offset, FailureHistory::stored(attempts));
+
+            let due = now + failure.delay.left(wall_start + now);
+            if is_leased || due > now {
                 self.free.remove(offset, offset.next());
+                self.failed.wait(offset, due);
             }
 
-            let attempts = failure.attempts.saturating_sub(u32::from(is_leased));
-            self.failed.add(offset, attempts, due);
             if let Some(id) = cursor.revoked_from(offset) {
                 self.failed.revoked.insert(offset, id);
+            }
+            if cursor
+                .park_reason(offset)
+                .is_some_and(|last| last.reason == CRASH_REASON)
+            {
+                self.crashes.isolate(offset);
             }
         }
     }
@@ -44,7 +63,7 @@ impl QueuePartition {
             && !self.holds(id, offset)
             && (lease.is_timed()
                 || !is_delivery_of(lease.id(), id)
-                || failed.attempts != self.failed.next_attempt(offset))
+                || !self.may_be_attempt(offset, failed.attempts))
         {
             // The failure is that of an earlier delivery.
             return false;
@@ -52,6 +71,7 @@ impl QueuePartition {
 
         let waits = self.failed.is_waiting(offset);
         self.holds(id, offset)
+            || self.is_unclaimed_gateway(id) && self.leases.contains_key(&offset)
             || !self.knows_leases_of(id)
                 && offset < self.unknown_below
                 && (waits || self.free.all().contains(offset))
@@ -63,52 +83,55 @@ impl QueuePartition {
         leases.is_some_and(|leases| leases.held.contains(offset))
     }
 
-    /// Records a failed attempt. Returns 1 if the member held the record.
+    /// Records a failure that a member reports. Returns 1 if it held the record.
     pub(crate) fn fail(
         &mut self,
         id: MemberId,
         failed: &FailedRecord,
-        due: Duration,
-        delay: RetryDelay,
+        now: Duration,
+        wall_start: Duration,
     ) -> u64 {
-        let offset = failed.offset;
-        let attempts = failed.attempts;
-        if failed.aside {
-            self.park(offset, attempts, failed.reason.as_str());
-        } else {
-            self.drop_records(offset, offset.next());
-            self.failed.add(offset, attempts, Some(due));
-            self.store_failure(offset, attempts, delay, failed.reason.as_str());
-        }
-        self.take_held(id, offset, offset.next())
+        self.count_failure(failed, now, wall_start);
+        self.take_held(id, failed.offset, failed.offset.next())
     }
 
-    pub(super) fn store_failure(
+    /// Stores a failed attempt, and parks its record or begins its backoff. `wall_start` is the
+    /// Unix time at monotonic time 0.
+    pub(super) fn count_failure(
         &mut self,
-        offset: Offset,
-        attempts: u32,
-        delay: RetryDelay,
-        reason: &str,
+        failed: &FailedRecord,
+        now: Duration,
+        wall_start: Duration,
     ) {
-        self.changes.push(CursorChange::Fail {
+        let offset = failed.offset;
+        let started = self
+            .failed
+            .started(offset)
+            .unwrap_or_else(|| self.lease_times.of(offset));
+        let took = now.saturating_sub(started);
+        let unrecorded = (offset < self.unrecorded_below).then_some(RetryClass::Unrecorded);
+        let history = self.failed.history(offset);
+        let class = history.class().or(unrecorded);
+        self.failed_retries
+            .extend(class.map(|class| FailedRetry { class, took }));
+
+        self.changes.push(stored_failure(failed, wall_start + now));
+        if failed.aside {
+            return self.park(offset);
+        }
+
+        self.drop_records(offset, offset.next());
+        self.failed.add(
             offset,
-            attempts,
-            parked: false,
-            delay,
-            reason: reason.to_owned(),
-        });
+            history.after(failed.attempts, started..now, self.last_ack),
+        );
+        self.failed
+            .wait(offset, now + Duration::from_millis(failed.delay_ms));
     }
 
-    pub(super) fn park(&mut self, offset: Offset, attempts: u32, reason: &str) {
+    pub(super) fn park(&mut self, offset: Offset) {
         self.settle_range(offset, offset.next());
         self.parked.insert(offset, offset.next());
-        self.changes.push(CursorChange::Fail {
-            offset,
-            attempts,
-            parked: true,
-            delay: RetryDelay::default(),
-            reason: reason.to_owned(),
-        });
     }
 
     /// The records that a member holds, each with its attempt number.
@@ -132,35 +155,64 @@ impl QueuePartition {
         }
     }
 
-    /// Counts a failed attempt for the record that a crashed member had announced. The record stays
-    /// leased until the session expires, or is parked if this was attempt `attempts_max`.
-    pub(crate) fn count_crash(&mut self, id: MemberId, record: LentRecord, attempts_max: u32) {
-        let LentRecord { offset, attempt } = record;
+    /// Counts a failed attempt for the record that a crashed member had announced. Unless that
+    /// parks it, the record stays leased until the session expires.
+    pub(crate) fn count_crash(
+        &mut self,
+        id: MemberId,
+        record: LentRecord,
+        settings: &GroupSettings,
+        now: Duration,
+        wall_start: Duration,
+    ) {
+        let offset = record.offset;
         if !self.holds(id, offset) || !self.is_leased_to(id, &record) {
             return;
         }
 
+        self.crashes
+            .add(RangeSet::from_iter([(offset, offset.next())]));
         if let Some(lease) = self.leases.get_mut(&offset) {
-            lease.count_crash();
-            self.crashes
-                .add(RangeSet::from_iter([(offset, offset.next())]));
-        } else if attempts_max > 0 && attempt >= attempts_max {
-            self.take_held(id, offset, offset.next());
-            self.park(offset, attempt, CRASH_REASON);
-        } else {
-            self.crashes
-                .add(RangeSet::from_iter([(offset, offset.next())]));
-            self.failed.add(offset, attempt, None);
-            self.store_failure(offset, attempt, RetryDelay::default(), CRASH_REASON);
+            return lease.count_crash();
+        }
+
+        self.count_failure(
+            &after_silence(settings, record, CRASH_REASON),
+            now,
+            wall_start,
+        );
+        let leases = self
+            .members
+            .get_mut(&id)
+            .expect("the member holds the record");
+        match self.failed.end_wait(offset) {
+            Some(due) => leases.crashed_with = Some((offset, due)),
+            None => drop(leases.remove(offset, offset.next())),
         }
     }
 
-    /// Frees the records whose backoff or receipt lease has ended. Parks those whose receipt lease
-    /// was attempt `attempts_max`.
-    pub(crate) fn end_waits(&mut self, now: Duration, attempts_max: u32) {
+    /// Begins the rest of the backoff after a member's crash, before its other records are freed.
+    /// Returns the record that waits.
+    pub(super) fn back_off_after_crash(&mut self, id: MemberId) -> Option<Offset> {
+        let (offset, due) = self.members.get_mut(&id)?.crashed_with.take()?;
+        if self.take_held(id, offset, offset.next()) == 0 {
+            return None;
+        }
+
+        self.failed.wait(offset, due);
+        Some(offset)
+    }
+
+    /// Frees the records whose backoff has ended, and ends the receipt leases that have expired.
+    pub(crate) fn end_waits(
+        &mut self,
+        settings: &GroupSettings,
+        now: Duration,
+        wall_start: Duration,
+    ) {
         while let Some(offset) = self.failed.take_due(now) {
             if self.leases.contains_key(&offset) {
-                self.expire_lease(offset, attempts_max);
+                self.expire_lease(offset, settings, now, wall_start);
             } else {
                 self.free.insert(offset, offset.next());
             }

@@ -1,12 +1,12 @@
-//! The records of a work queue partition that are free to be leased, and the choice of the next
-//! lease.
+//! The records of a work queue partition that are free to be leased, and the choice among the
+//! untried ones.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use quorate_protocol::{Offset, RangeSet};
 
-use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
+use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::key_order::KeyOrder;
 use crate::consumer_groups::strategy::events::KeyHash;
@@ -20,6 +20,9 @@ const RANGES_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct FreeRecords {
     records: RangeSet,
+    /// The same, except for the retries that a search for untried records has met. So a pile of
+    /// retries is not searched again for each lease.
+    untried: RangeSet,
     /// `None` unless the group keeps key order.
     keys: Option<KeyOrder>,
 }
@@ -55,6 +58,7 @@ impl FreeRecords {
             return;
         }
         self.records.insert(start, end);
+        self.untried.insert(start, end);
         if let Some(keys) = &mut self.keys {
             keys.freed(start, end);
         }
@@ -62,6 +66,7 @@ impl FreeRecords {
 
     /// Removes records. Returns those that were free.
     pub(super) fn remove(&mut self, start: Offset, end: Offset) -> Vec<(Offset, Offset)> {
+        self.untried.remove(start, end);
         self.records.remove(start, end)
     }
 
@@ -70,6 +75,7 @@ impl FreeRecords {
         if let (Some(keys), Some(first)) = (&mut self.keys, reopened.first()) {
             keys.restart(first);
         }
+        self.untried.extend(reopened.clone());
         self.records.extend(reopened);
     }
 
@@ -123,7 +129,7 @@ impl FreeRecords {
     pub(super) fn is_enough(&self, end: Offset) -> bool {
         match &self.keys {
             Some(keys) => !keys.has_read(end),
-            None => self.records.len() >= ENOUGH,
+            None => self.untried() >= ENOUGH,
         }
     }
 
@@ -133,41 +139,42 @@ impl FreeRecords {
         ready.unwrap_or_else(|| self.records.len())
     }
 
-    /// Whether a record in a range may be leased.
-    pub(super) fn has_next(&self, from: Offset, below: Offset) -> bool {
+    /// An upper bound of the number of untried records.
+    pub(super) fn untried(&self) -> u64 {
+        self.untried.len()
+    }
+
+    pub(super) fn may_lease(&self, offset: Offset) -> bool {
+        self.records.contains(offset) && self.keys.as_ref().is_none_or(|keys| keys.has_turn(offset))
+    }
+
+    /// Whether an untried record in a range may be leased.
+    pub(super) fn has_untried(&self, from: Offset, below: Offset) -> bool {
         match &self.keys {
             Some(keys) => keys.has_ready(from),
-            None => self.records.within(from, below).next().is_some(),
+            None => self.untried.within(from, below).next().is_some(),
         }
     }
 
-    /// Chooses the next lease from a range. Also returns whether the member must hold nothing else,
+    /// Chooses untried records of a range. Also returns whether the member must hold nothing else,
     /// which is the case for the records in `alone`.
-    pub(super) fn next_lease(
+    pub(super) fn next_untried(
         &mut self,
         range: Range<Offset>,
         failed: &FailedAttempts,
         alone: &RangeSet,
         limits: LeaseLimits,
     ) -> Option<(RangeSet, bool)> {
-        let mut from = range.start;
+        let from = range.start;
         let below = range.end;
         let limits = LeaseLimits {
             capacity: limits.capacity.min(failed.lease_records_max()),
             ..limits
         };
         let none = RangeSet::default();
-        let skipped = if limits.pick == Pick::Oldest {
-            &none
-        } else {
-            failed.tried()
-        };
+        let skipped = failed.tried();
         let alone = if limits.isolates { alone } else { &none };
-        if limits.pick == Pick::NewestUntried {
-            from = self
-                .newest(below, skipped)
-                .filter(|newest| *newest >= from)?;
-        }
+
         let (leased, alone) = match &mut self.keys {
             Some(keys) => keys.next_lease(from, &self.records, skipped, alone, limits),
             None => self.oldest(from, below, skipped, alone, limits),
@@ -176,13 +183,13 @@ impl FreeRecords {
     }
 
     /// The last record before `below` that may be leased and is not `skipped`.
-    fn newest(&self, mut below: Offset, skipped: &RangeSet) -> Option<Offset> {
+    pub(super) fn newest(&self, mut below: Offset, skipped: &RangeSet) -> Option<Offset> {
         if let Some(keys) = &self.keys {
             return keys
                 .newest(|offset| self.records.contains(offset) && !skipped.contains(offset));
         }
         loop {
-            let (_, end) = self.records.range_before(below)?;
+            let (_, end) = self.untried.range_before(below)?;
             match skipped.range_before(end) {
                 Some((from, to)) if to == end => below = from,
                 _ => return Some(Offset::new(end.get() - 1)),
@@ -192,7 +199,7 @@ impl FreeRecords {
 
     /// Chooses the oldest records, ignoring keys.
     fn oldest(
-        &self,
+        &mut self,
         mut at: Offset,
         below: Offset,
         skipped: &RangeSet,
@@ -202,10 +209,10 @@ impl FreeRecords {
         let most = limits.capacity.min(limits.share);
         let mut leased = RangeSet::default();
         let mut ranges = 0;
-        while leased.len() < most
-            && ranges < RANGES_MAX
-            && let Some((from, to)) = self.records.within(at, below).next()
-        {
+        while leased.len() < most && ranges < RANGES_MAX {
+            let Some((from, to)) = self.untried.within(at, below).next() else {
+                break;
+            };
             let to = to.min(from.checked_add(most - leased.len()).unwrap_or(to));
             let stops = [skipped, alone].map(|set| set.within(from, to).next());
             at = stops
@@ -217,6 +224,7 @@ impl FreeRecords {
                 ranges += 1;
             } else if skipped.contains(from) {
                 at = skipped.end_of(from);
+                self.untried.remove(from, at);
             } else if limits.is_idle && leased.is_empty() {
                 leased.insert(from, from.next());
                 return (leased, true);
@@ -231,13 +239,14 @@ impl FreeRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consumer_groups::queue::retry_turns::FailureHistory;
 
     const LIMITS: LeaseLimits = LeaseLimits {
         capacity: 5_000,
         share: 5_000,
         is_idle: true,
         isolates: true,
-        pick: Pick::Oldest,
+        is_trial: false,
         one_per_key: false,
     };
     const ALL: Range<Offset> = Offset::ZERO..Offset::new(u64::MAX);
@@ -253,7 +262,7 @@ mod tests {
     #[test]
     fn scattered_records_share_a_lease() {
         let mut free = free((0..200).step_by(2));
-        let lease = free.next_lease(
+        let lease = free.next_untried(
             ALL,
             &FailedAttempts::default(),
             &RangeSet::default(),
@@ -265,9 +274,9 @@ mod tests {
     #[test]
     fn lease_lists_the_attempts_of_all_its_records() {
         let mut failed = FailedAttempts::default();
-        (0..3_000).for_each(|offset| failed.add(Offset::new(offset), 3, None));
+        (0..3_000).for_each(|offset| failed.add(Offset::new(offset), FailureHistory::default()));
         let (leased, _) = free(0..3_000)
-            .next_lease(ALL, &failed, &RangeSet::default(), LIMITS)
+            .next_untried(ALL, &failed, &RangeSet::default(), LIMITS)
             .unwrap();
         let listed = leased.iter().flat_map(|(from, to)| failed.listed(from, to));
         assert_eq!(u64::try_from(listed.count()), Ok(leased.len()));
@@ -277,21 +286,18 @@ mod tests {
     fn trial_gets_no_record_that_has_failed() {
         let mut failed = FailedAttempts::default();
         for offset in [0, 1, 3, 8, 9] {
-            failed.add(Offset::new(offset), 1, None);
+            failed.add(Offset::new(offset), FailureHistory::stored(1));
         }
-        for (pick, expected) in [
-            (Pick::Oldest, 0),
-            (Pick::Untried, 2),
-            (Pick::NewestUntried, 7),
-        ] {
-            let limits = LeaseLimits {
-                capacity: 1,
-                pick,
-                ..LIMITS
-            };
-            let lease = free(0..10).next_lease(ALL, &failed, &RangeSet::default(), limits);
-            assert_eq!(lease.unwrap().0.first(), Some(Offset::new(expected)));
-        }
+        let mut free = free(0..10);
+
+        let newest = free.newest(ALL.end, failed.tried());
+        let (oldest, _) = free
+            .next_untried(ALL, &failed, &RangeSet::default(), LIMITS)
+            .unwrap();
+
+        assert_eq!(newest, Some(Offset::new(7)));
+        assert_eq!(oldest.first(), Some(Offset::new(2)));
+        assert_eq!((oldest.len(), free.untried()), (5, 5));
     }
 
     #[test]
@@ -299,13 +305,13 @@ mod tests {
         let (failed, deadly) = (FailedAttempts::default(), Offset::new(4));
         let suspects = RangeSet::from_iter([(deadly, deadly.next())]);
         let mut free = free(0..10);
-        let (others, alone) = free.next_lease(ALL, &failed, &suspects, LIMITS).unwrap();
+        let (others, alone) = free.next_untried(ALL, &failed, &suspects, LIMITS).unwrap();
         assert_eq!(
             (others.len(), others.contains(deadly), alone),
             (9, false, false)
         );
         let (one, alone) = free
-            .next_lease(deadly..ALL.end, &failed, &suspects, LIMITS)
+            .next_untried(deadly..ALL.end, &failed, &suspects, LIMITS)
             .unwrap();
         assert_eq!((one.len(), one.contains(deadly), alone), (1, true, true));
     }

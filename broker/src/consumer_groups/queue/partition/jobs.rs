@@ -9,8 +9,9 @@ use quorate_protocol::{GroupSettings, JobState, MemberId, Offset, RangeSet};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::jobs::{
-    FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob,
+    FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob, StoredPosition,
 };
+use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 
 impl QueuePartition {
@@ -56,10 +57,29 @@ impl QueuePartition {
 
     /// Remembers that these records have just been leased.
     pub(crate) fn note_start(&mut self, now: Duration, records: &RangeSet) {
+        self.failed.note_start(now, records);
         if !self.lease_times.try_add(now, records) {
             let running = self.running();
             self.lease_times.add_entry(now, records, running);
         }
+    }
+
+    /// The number of records that connected members have held since this time, or longer.
+    pub(crate) fn held_since(&self, since: Duration, members: &Members) -> u64 {
+        let is_connected = |id: &MemberId| {
+            members
+                .get(*id)
+                .is_some_and(|member| member.stream.is_some())
+        };
+        let connected = self.members.iter().filter(|(id, _)| is_connected(id));
+        let mut held: RangeSet = connected
+            .flat_map(|(_, leases)| leases.held.iter())
+            .collect();
+
+        for (from, to) in self.lease_times.after(since) {
+            held.remove(from, to);
+        }
+        held.len()
     }
 
     /// Whether a member that has not claimed yet may hold a record in a range.
@@ -119,6 +139,14 @@ impl QueuePartition {
         self.changes.push(CursorChange::Finish { offset });
     }
 
+    /// Parks an unfinished record, and takes it from its member.
+    pub(crate) fn park_job(&mut self, offset: Offset, stored: &StoredPosition<'_>) {
+        self.changes
+            .push(stored.parking(offset, self.failed.attempts(offset)));
+        self.take_from_holder(offset);
+        self.park(offset);
+    }
+
     /// Makes an unfinished record due, and takes it from its member. Its running attempt counts as
     /// failed, unless the record would then become a dead letter without another one.
     pub(crate) fn retry_job(&mut self, job: &KnownJob, settings: &GroupSettings) {
@@ -128,12 +156,16 @@ impl QueuePartition {
             _ => job.attempts,
         };
 
+        let mut history = self.failed.history(offset);
+        history.attempts = attempts;
+        history.is_requested = true;
+
         let holder = job.holder.as_ref().map(|holder| holder.id);
         let revoked_from = holder.or_else(|| self.failed.revoked.get(&offset).copied());
 
         self.take_from_holder(offset);
         self.drop_records(offset, offset.next());
-        self.failed.add(offset, attempts, None);
+        self.failed.add(offset, history);
         self.failed
             .revoked
             .extend(revoked_from.map(|id| (offset, id)));

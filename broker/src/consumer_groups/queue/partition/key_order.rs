@@ -31,7 +31,7 @@ pub(super) struct KeyOrder {
     keys: BTreeMap<Offset, KeyHash>,
     /// The records that have a key, ordered by key.
     by_key: BTreeSet<(NonZeroU64, Offset)>,
-    /// The next record of each key. Contains all that can be leased, and may contain others.
+    /// The next record of each key. Contains all untried ones that can be leased, and maybe others.
     ready: BTreeSet<Offset>,
     /// Running records that are not the next of their keys, or whose keys are not read yet.
     out_of_turn: BTreeSet<Offset>,
@@ -202,8 +202,20 @@ impl KeyOrder {
 
     /// Whether a record from `from` on may be leased.
     pub(super) fn has_ready(&self, from: Offset) -> bool {
-        let knows_taken_keys = self.out_of_turn.last().is_none_or(|last| *last < self.end);
-        knows_taken_keys && self.ready.range(from..).next().is_some()
+        self.knows_taken_keys() && self.ready.range(from..).next().is_some()
+    }
+
+    fn knows_taken_keys(&self) -> bool {
+        self.out_of_turn.last().is_none_or(|last| *last < self.end)
+    }
+
+    /// Whether a free record is the next of its key, and no later one is running.
+    pub(super) fn has_turn(&self, offset: Offset) -> bool {
+        self.keys.get(&offset).is_some_and(|key| {
+            let is_taken =
+                key.is_some() && self.out_of_turn().any(|later| self.key_of(later) == *key);
+            self.knows_taken_keys() && self.is_next(offset, *key) && !is_taken
+        })
     }
 
     /// The last record that is next for its key and satisfies `is_wanted`.
@@ -244,11 +256,8 @@ impl KeyOrder {
             at = next.next();
             let is_taken =
                 !taken.is_empty() && self.key_of(next).is_some_and(|key| taken.contains(&key));
-            if is_taken || !free.contains(next) {
+            if is_taken || !free.contains(next) || skipped.contains(next) {
                 self.ready.remove(&next);
-                continue;
-            }
-            if skipped.contains(next) {
                 continue;
             }
             if alone.contains(next) {

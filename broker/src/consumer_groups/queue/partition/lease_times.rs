@@ -1,4 +1,4 @@
-//! When the running records of a work queue partition were leased, for the list of jobs.
+//! When the running records of a work queue partition were leased.
 
 use std::time::Duration;
 
@@ -52,6 +52,16 @@ impl LeaseTimes {
         self.entries.retain(|(_, leased)| !leased.is_empty());
     }
 
+    /// The records of the entries that have begun after this time.
+    pub(super) fn after(&self, time: Duration) -> impl Iterator<Item = (Offset, Offset)> {
+        let later = self
+            .entries
+            .iter()
+            .rev()
+            .take_while(move |(since, _)| *since > time);
+        later.flat_map(|(_, leased)| leased.iter())
+    }
+
     pub(super) fn of(&self, offset: Offset) -> Duration {
         let last = self
             .entries
@@ -81,6 +91,7 @@ mod tests {
         assert_eq!(times.of(long), RESOLUTION);
         assert_eq!(times.of(retried), RESOLUTION * 9);
         assert_eq!(times.of(claimed), Duration::ZERO);
+        assert!(times.after(RESOLUTION).eq(again.iter()));
         assert_eq!(times.entries.len(), 2);
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_protocol::{Offset, RangeSet};
 
 use crate::consumer_groups::strategy::members::MemberAssignment;
+use crate::partition::cursors::StoredHolder;
 
 /// What one member holds of the partition, and the session that keeps its leases valid.
 #[derive(Debug)]
@@ -19,9 +20,13 @@ pub(crate) struct MemberLeases {
     pub(crate) assigned: Option<MemberAssignment>,
     /// Whether the member has sent a claim for its current assignment.
     pub(crate) has_claimed: bool,
-    /// Whether this leader knows which records the member holds.
+    /// Whether this leader knows which records the member may be handling.
     pub(crate) known: bool,
+    /// Whether no record reaches its worker before the log has a receipt lease for it.
+    pub(crate) stores_leases: bool,
     pub(crate) held: RangeSet,
+    /// The held record with which it has crashed, and the end of that record's backoff.
+    pub(crate) crashed_with: Option<(Offset, Duration)>,
     /// The held records for which it has reported receipts, with the numbers of their deliveries.
     pub(crate) numbers: BTreeMap<Offset, u64>,
     /// It has reported all its current deliveries up to this number.
@@ -38,6 +43,8 @@ impl MemberLeases {
             assigned: None,
             has_claimed: false,
             known: true,
+            stores_leases: false,
+            crashed_with: None,
             held: RangeSet::default(),
             numbers: BTreeMap::new(),
             last_number: 0,
@@ -56,12 +63,13 @@ impl MemberLeases {
     }
 
     /// A member listed in the log, which may hold leases of an earlier leader.
-    pub(crate) fn from_log(session: Duration, since: Duration) -> Self {
+    pub(crate) fn from_log(holder: StoredHolder, since: Duration) -> Self {
         Self {
             since,
             stored: true,
-            known: false,
-            ..Self::new(session)
+            known: holder.stores_leases,
+            stores_leases: holder.stores_leases,
+            ..Self::new(Duration::from_millis(holder.session_ms.into()))
         }
     }
 }

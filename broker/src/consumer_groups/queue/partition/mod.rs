@@ -18,7 +18,8 @@
 //! * Only free records are leased, and only to a member in `members`.
 //! * The log has the receipt leases, and the members that may hold other records. A new leader
 //!   leases nothing below `unknown_below` until each of those members has claimed its records or is
-//!   forgotten.
+//!   forgotten. A member that gives out only receipt leases is not waited for, and its claim takes
+//!   no record from another one.
 //! * A record that is taken from its holder is leased again only once the log has that change. This
 //!   broker may have been deposed, and its successor still accepts the holder's claim or receipt.
 //! * A request succeeds only after the write with its changes.
@@ -36,6 +37,7 @@ mod key_order;
 mod lease_times;
 mod member_leases;
 mod missed;
+mod next_lease;
 mod receipt_leases;
 mod receipts;
 mod rewind;
@@ -47,13 +49,13 @@ use std::time::Duration;
 
 use quorate_protocol::{Generation, LentRecord, MemberId, Offset, RangeSet, Settle, offset_ranges};
 
-use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
 use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::free_records::FreeRecords;
 use crate::consumer_groups::queue::partition::lease_times::LeaseTimes;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::queue::partition::receipt_leases::ReceiptLease;
+use crate::consumer_groups::queue::retry_turns::FailedRetry;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{
     KeysRead, Led, NO_STREAM, StreamNumber, WorkCounts,
@@ -114,6 +116,12 @@ pub(super) struct QueuePartition {
     /// The next write takes records below this offset from their holders.
     reclaiming_below: Offset,
     failed: FailedAttempts,
+    /// Records below this offset may have failed, although `failed` does not have them.
+    unrecorded_below: Offset,
+    /// The retries that have failed since the last visit.
+    pub(super) failed_retries: Vec<FailedRetry>,
+    /// When a record of the group was last done on this broker, as of the last visit or answer.
+    pub(super) last_ack: Duration,
     leases: BTreeMap<Offset, ReceiptLease>,
     /// The receipt leases to detach after the next write, with their ids.
     detaching: Vec<(Offset, MemberId)>,
@@ -129,8 +137,8 @@ pub(super) struct QueuePartition {
     reading_times: bool,
     /// The earliest time for the next write of the blocks' due times.
     defer_at: Duration,
-    /// Flips with each lease, so that retries and first attempts alternate.
-    alternate: bool,
+    /// Whether the next trial of a circuit breaker comes from the end of the backlog.
+    tries_newest: bool,
     /// The records that were removed before they were settled, until a member is notified.
     missed: RangeSet,
     /// Whether a record may have become free ahead of a running one of its key.
@@ -173,6 +181,9 @@ impl QueuePartition {
             unknown_below: Offset::ZERO,
             reclaiming_below: Offset::ZERO,
             failed: FailedAttempts::default(),
+            unrecorded_below: Offset::ZERO,
+            failed_retries: Vec::new(),
+            last_ack: Duration::ZERO,
             leases: BTreeMap::new(),
             detaching: Vec::new(),
             crashes: Crashes::default(),
@@ -182,7 +193,7 @@ impl QueuePartition {
             consumed_below: Offset::ZERO,
             reading_times: false,
             defer_at: Duration::ZERO,
-            alternate: false,
+            tries_newest: false,
             missed: RangeSet::default(),
             has_reordered: true,
             rewinds: Vec::new(),
@@ -210,16 +221,15 @@ impl QueuePartition {
         partition.consumed_below = partition.end;
         partition.free.insert(cursor.reach(), partition.end);
 
+        let members = cursor
+            .holders()
+            .map(|(member, holder)| (member, MemberLeases::from_log(holder, led.since)));
+        partition.members = members.collect();
+        partition.find_unknown();
+
         partition.load_failures(cursor, now, wall_start);
         partition.load_leases(cursor, now);
         partition.load_delays(cursor);
-
-        let members = cursor.holders().map(|(member, session_ms)| {
-            let session = Duration::from_millis(u64::from(session_ms));
-            (member, MemberLeases::from_log(session, led.since))
-        });
-        partition.members = members.collect();
-        partition.find_unknown();
         partition
     }
 
@@ -252,6 +262,16 @@ impl QueuePartition {
 
     pub(super) const fn is_loaded(&self) -> bool {
         self.generation.is_some()
+    }
+
+    /// Lets the group count for `release` and have a lag before a member asks for a record.
+    pub(super) fn create_position(&mut self) {
+        if !self.is_loaded() && !self.is_writing() && self.changes.is_empty() {
+            // Any write first creates the position, at the group's start. This change then has no
+            // effect.
+            self.changes
+                .push(CursorChange::Begin { next: Offset::ZERO });
+        }
     }
 
     pub(super) const fn is_writing(&self) -> bool {
@@ -364,6 +384,9 @@ impl QueuePartition {
     /// the partition knew it.
     pub(super) fn forget(&mut self, id: MemberId, now: Duration) -> bool {
         self.detach_from(id, now);
+        if let Some(offset) = self.back_off_after_crash(id) {
+            self.await_write(offset.next());
+        }
 
         let Some(leases) = self.members.remove(&id) else {
             return false;
@@ -388,6 +411,11 @@ impl QueuePartition {
     /// their leases, and they are leased again once it is committed.
     fn reclaim(&mut self, start: Offset, end: Offset) {
         self.free.insert(start, end);
+        self.await_write(end);
+    }
+
+    /// No record below `end` is leased before the next write is committed. The caller queues it.
+    fn await_write(&mut self, end: Offset) {
         self.reclaiming_below = self.reclaiming_below.max(end);
         self.has_reordered = true;
     }
@@ -473,6 +501,7 @@ impl QueuePartition {
         now: Duration,
     ) -> u64 {
         self.detach_from(id, now);
+        self.back_off_after_crash(id);
 
         // By the previous leader's clock, the backoff of a claimed record was over.
         let waiting = claimed
@@ -604,13 +633,13 @@ impl QueuePartition {
 
     /// The number of records that members can share now.
     pub(super) fn shared(&self) -> u64 {
-        self.free.shared()
+        self.free.shared().max(self.failed.due())
     }
 
     /// Whether a member could get records or a gap, or the group has no position yet.
     pub(super) fn has_work(&self, now: Duration) -> bool {
-        let ready = self.free.has_next(self.leasable_from(), self.timed_below);
-        now >= self.paused_until && (!self.is_loaded() || ready || !self.missed.is_empty())
+        now >= self.paused_until
+            && (!self.is_loaded() || self.has_next() || !self.missed.is_empty())
     }
 
     /// Whether records wait that a member can get after a read or a write of the log, or after its
@@ -625,31 +654,6 @@ impl QueuePartition {
             || self.free.is_reading()
             || is_reclaiming
             || (is_joining && self.has_work(now))
-    }
-
-    /// Chooses the next lease. Also returns whether the member must hold nothing else.
-    pub(super) fn next_lease(&mut self, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
-        let picks: &[Pick] = match (limits.pick, self.alternate) {
-            (Pick::Oldest, true) if !self.failed.tried().is_empty() => {
-                &[Pick::Untried, Pick::Oldest]
-            }
-            (Pick::Oldest, _) => &[Pick::Oldest],
-            // Bad records tend to be adjacent, so a circuit breaker's trials come from both ends of
-            // the backlog.
-            (_, true) => &[Pick::NewestUntried],
-            (_, false) => &[Pick::Untried],
-        };
-        let lease = picks.iter().find_map(|pick| {
-            let limits = LeaseLimits {
-                pick: *pick,
-                ..limits
-            };
-            let range = self.leasable_from()..self.timed_below;
-            self.free
-                .next_lease(range, &self.failed, self.crashes.alone(), limits)
-        })?;
-        self.alternate = !self.alternate;
-        Some(lease)
     }
 
     /// Leases records to a member. Returns those that failed before, with their numbers of

@@ -11,13 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    JobHolder, JobState, MemberId, MemberProcess, Offset, Text, delivery_id, delivery_number,
-    is_delivery_of,
+    GroupSettings, JobHolder, JobState, LentRecord, MemberId, MemberProcess, Offset, RangeSet,
+    Text, delivery_id, delivery_number, is_delivery_of,
 };
 
 use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::queue::retry_turns::FailureHistory;
 use crate::consumer_groups::strategy::jobs::KnownJob;
 use crate::consumer_groups::strategy::members::CRASH_REASON;
+use crate::consumer_groups::strategy::retry_policy::{after_silence, is_last_attempt};
 use crate::partition::cursors::{
     CursorChange, GroupCursor, LeaseTerms, RetryDelay, StoredDelivery,
 };
@@ -53,7 +55,7 @@ impl ReceiptLease {
 }
 
 impl QueuePartition {
-    /// Loads the leases, all detached. The failures must be loaded.
+    /// Loads the leases, all detached. The members and the failures must be loaded.
     pub(super) fn load_leases(&mut self, cursor: &GroupCursor, now: Duration) {
         for (offset, failure) in cursor.failed() {
             let Some(id) = cursor.lessee(offset) else {
@@ -66,6 +68,7 @@ impl QueuePartition {
                     member: id,
                     length_ms: failure.delay.delay_ms,
                     is_timed: true,
+                    has_neighbours: false,
                     worker: None,
                 }),
             };
@@ -77,14 +80,32 @@ impl QueuePartition {
             self.leases.insert(offset, ReceiptLease::new(delivery));
         }
 
+        // The log has no start for a kept lease, nor for one that found no room among the failures.
         for (offset, delivery) in &cursor.deliveries {
-            if !delivery.terms.is_timed {
-                self.leases
-                    .insert(*offset, ReceiptLease::new(delivery.clone()));
-                self.free.remove(*offset, offset.next());
-                self.start_lease_time(*offset, now);
+            if delivery.terms.is_timed && self.leases.contains_key(offset) {
+                continue;
             }
+            self.leases
+                .insert(*offset, ReceiptLease::new(delivery.clone()));
+            self.free.remove(*offset, offset.next());
+
+            // A member has its whole session to claim the leases that it keeps.
+            let member = self.members.get(&delivery.terms.member);
+            let keeper = member.filter(|member| member.stores_leases && !delivery.terms.is_timed);
+            let session_end = keeper.map_or(now, |member| member.since + member.session);
+            let length = Duration::from_millis(delivery.terms.length_ms);
+            self.failed
+                .wait(*offset, now.saturating_add(length).max(session_end));
         }
+    }
+
+    /// Whether a leased record may run as this attempt. If the log had no room for its earlier
+    /// ones, only the number of the delivery identifies the lease.
+    pub(super) fn may_be_attempt(&self, offset: Offset, attempt: u32) -> bool {
+        let known = self.failed.next_attempt(offset);
+        let lease = &self.leases[&offset];
+        let is_numbered = lease.id() != lease.delivery.terms.member;
+        attempt == known || (is_numbered && known == 1)
     }
 
     /// Grants or renews the leases of deliveries whose receipts are valid. `now_us` is the Unix
@@ -196,12 +217,16 @@ impl QueuePartition {
 
     /// Decides a member's claim of a record that waits. Returns whether the member gets it.
     pub(super) fn claim_waiting(&mut self, id: MemberId, offset: Offset) -> bool {
-        match self.leases.get(&offset) {
-            // The previous leader has taken an answer, but did not live to store it.
-            Some(lease) if !is_delivery_of(lease.id(), id) => self.end_lease(offset),
+        let lease = self.leases.get(&offset);
+        match lease.filter(|lease| is_delivery_of(lease.id(), id)) {
             // The member has missed the notice of the lease.
-            Some(lease) if lease.is_timed() => return false,
-            Some(_) | None => {}
+            Some(own) if own.is_timed() => return false,
+            Some(_) => {}
+            // The record was not sent to a worker, and has gone to another member since.
+            None if self.members[&id].stores_leases => return false,
+            // The previous leader has taken an answer, but did not live to store it.
+            None if lease.is_some() => self.end_answered_lease(offset),
+            None => {}
         }
 
         self.failed.end_wait(offset);
@@ -209,7 +234,7 @@ impl QueuePartition {
     }
 
     /// Ends the lease of a record that its member gives back, and counts no attempt.
-    pub(super) fn return_lease(&mut self, offset: Offset) {
+    pub(crate) fn return_lease(&mut self, offset: Offset) {
         let lease = self
             .leases
             .remove(&offset)
@@ -226,8 +251,8 @@ impl QueuePartition {
         });
     }
 
-    /// Ends a lease without an answer. The caller decides who gets the record.
-    pub(crate) fn end_lease(&mut self, offset: Offset) {
+    /// Ends a lease whose record runs again already, so that its backoff is over.
+    fn end_answered_lease(&mut self, offset: Offset) {
         let lease = self
             .leases
             .remove(&offset)
@@ -236,26 +261,54 @@ impl QueuePartition {
         match lease.failure {
             Some(reason) => {
                 let attempt = self.failed.next_attempt(offset);
-                self.failed.add(offset, attempt, None);
-                self.store_failure(offset, attempt, RetryDelay::default(), reason);
+                self.failed.add(offset, FailureHistory::stored(attempt));
+                self.changes.push(CursorChange::Fail {
+                    offset,
+                    attempts: attempt,
+                    parked: false,
+                    delay: RetryDelay::default(),
+                    reason: reason.to_owned(),
+                });
             }
             None => self.changes.push(CursorChange::Return { offset }),
         }
     }
 
-    /// Frees the record of an expired lease, or parks it if attempt `attempts_max` has failed.
-    pub(super) fn expire_lease(&mut self, offset: Offset, attempts_max: u32) {
-        let attempt = self.failed.next_attempt(offset);
+    /// Fails the attempt of an expired lease, or frees its record if that counts as none.
+    pub(super) fn expire_lease(
+        &mut self,
+        offset: Offset,
+        settings: &GroupSettings,
+        now: Duration,
+        wall_start: Duration,
+    ) {
+        let lease = &self.leases[&offset];
+        let Some(reason) = lease.failure else {
+            self.return_lease(offset);
+            return self.reclaim(offset, offset.next());
+        };
 
-        match self.leases[&offset].failure {
-            Some(reason) if (1..=attempt).contains(&attempts_max) => {
-                self.park(offset, attempt, reason)
-            }
-            _ => {
-                self.end_lease(offset);
-                self.reclaim(offset, offset.next());
+        // Any job of the response may have killed the worker. So each comes alone after two such
+        // expiries, and only then can an expiry use up its last attempt.
+        let mut attempt = self.failed.next_attempt(offset);
+        if lease.delivery.terms.has_neighbours {
+            self.crashes
+                .add(RangeSet::from_iter([(offset, offset.next())]));
+            if is_last_attempt(settings, attempt) {
+                attempt = settings.retry_attempts_max - 1;
+                // The log has counted the attempt with its lease, and a failure lowers no count.
+                self.changes.push(CursorChange::Retry {
+                    offset,
+                    attempts: attempt,
+                    revoked_from: None,
+                });
+                self.crashes.isolate(offset);
             }
         }
+
+        let failed = after_silence(settings, LentRecord { offset, attempt }, reason);
+        self.count_failure(&failed, now, wall_start);
+        self.await_write(offset.next());
     }
 
     /// Shows a job as running at its worker, if it has a lease.

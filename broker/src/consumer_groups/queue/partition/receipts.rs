@@ -34,6 +34,11 @@ impl QueuePartition {
         !self.knows_leases_of(member) && !self.leases.contains_key(&offset) && self.is_open(offset)
     }
 
+    /// Whether a member that asks for a receipt lease may still get the record by its claim.
+    pub(crate) fn may_be_claimed(&self, member: MemberId, offset: Offset) -> bool {
+        self.is_unclaimed_gateway(member) && self.free.all().contains(offset)
+    }
+
     /// Whether the log may have a record as unsettled.
     pub(crate) fn is_open(&self, offset: Offset) -> bool {
         offset < self.end && !self.open_in(offset, offset.next()).is_empty()
@@ -42,7 +47,7 @@ impl QueuePartition {
     /// Whether the receipt with this id, which `member` has given out, is valid.
     pub(crate) fn is_current(&self, member: MemberId, id: MemberId, record: &LentRecord) -> bool {
         if let Some(lease) = self.leases.get(&record.offset) {
-            return lease.id() == id && self.failed.next_attempt(record.offset) == record.attempt;
+            return lease.id() == id && self.may_be_attempt(record.offset, record.attempt);
         }
         if !self.is_leased_to(member, record) {
             return false;

@@ -41,6 +41,45 @@ impl QueuePartition {
         true
     }
 
+    /// Notes that a member which was just added gives out only receipt leases.
+    pub(crate) fn note_stored_leases(&mut self, member: MemberId) {
+        let leases = self
+            .members
+            .get_mut(&member)
+            .expect("the member was just added");
+        leases.stores_leases = true;
+        self.changes.push(CursorChange::StoresLeases { member });
+    }
+
+    /// Frees the records that a disconnected member cannot have passed to its worker. Returns
+    /// whether it is such a member.
+    pub(crate) fn free_unsent(&mut self, id: MemberId) -> bool {
+        let attached = self.attached_to(id);
+        let Some(leases) = self
+            .members
+            .get_mut(&id)
+            .filter(|leases| leases.stores_leases)
+        else {
+            return false;
+        };
+        leases.has_claimed = false;
+
+        let mut unsent = leases.held.clone();
+        for offset in attached {
+            unsent.remove(offset, offset.next());
+        }
+        for (from, to) in unsent.iter() {
+            self.take_back(id, from, to);
+        }
+        true
+    }
+
+    /// Whether a member gives out only receipt leases, and has not claimed its records yet.
+    pub(super) fn is_unclaimed_gateway(&self, id: MemberId) -> bool {
+        let leases = self.members.get(&id);
+        leases.is_some_and(|leases| leases.stores_leases && !leases.has_claimed)
+    }
+
     /// Checks the sessions of disconnected members, and persists how much of each remains.
     pub(crate) fn check_sessions(&mut self, now: Duration, members: &Members) -> Sessions {
         let mut sessions = Sessions::default();

@@ -1,13 +1,15 @@
 //! Tests of single rules of a work queue partition, against the cursors of its log.
 
+mod bad_jobs;
 mod jobs;
 mod receipt_leases;
 
 use std::num::NonZeroU64;
 
-use quorate_protocol::{Bounded, ConsumerGroupId, FailedRecord, Text};
+use quorate_protocol::{Bounded, ConsumerGroupId, FailedRecord, GroupSettings, Text};
 
 use super::*;
+use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::partition::free_records::ENOUGH;
 use crate::consumer_groups::strategy::events::{Ownership, TimesRead};
 use crate::consumer_groups::strategy::members::Members;
@@ -28,12 +30,16 @@ fn log() -> Cursors {
 
 /// A new leader of three records.
 fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
+    take_over_records(log, now, 3)
+}
+
+fn take_over_records(log: &Cursors, now: Duration, records: u64) -> QueuePartition {
     let led = Led {
         term: 1,
         since: now,
         ownership: Ownership::of(log.get(GROUP)),
         log_start: Offset::ZERO,
-        high_watermark: Offset::new(3),
+        high_watermark: Offset::new(records),
     };
     let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
     let (to, times) = (led.high_watermark, Vec::new());
@@ -67,17 +73,30 @@ fn first_failure(offset: Offset, delay_ms: u64) -> FailedRecord {
     }
 }
 
-/// Leases up to `capacity` records. Returns their offsets, and those that have failed before.
-fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
-    let limits = LeaseLimits {
+/// Settings with this limit of attempts, and no backoff.
+fn limited(attempts_max: u32) -> GroupSettings {
+    let mut settings = GroupSettings::default();
+    settings.retry_attempts_max = attempts_max;
+    settings.retry_backoff_ms = 0;
+    settings
+}
+
+fn limits(capacity: u64) -> LeaseLimits {
+    LeaseLimits {
         capacity,
         share: capacity,
         is_idle: true,
         isolates: false,
-        pick: Pick::Oldest,
+        is_trial: false,
         one_per_key: false,
-    };
-    let (records, _) = partition.next_lease(limits).unwrap_or_default();
+    }
+}
+
+/// Leases up to `capacity` records. Returns their offsets, and those that have failed before.
+fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
+    let (records, _) = partition
+        .next_lease(limits(capacity), |_| true)
+        .unwrap_or_default();
     let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());
     (
         offsets.collect(),
@@ -113,18 +132,14 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
     let mut partition = lead(&mut log, START);
     assert_eq!(lease(&mut partition, 3).0, [0, 1, 2]);
     let failed = first_failure(offset, 60_000);
-    let delay = RetryDelay {
-        since_us: 0,
-        delay_ms: failed.delay_ms,
-    };
-    partition.fail(MEMBER, &failed, due, delay);
+    partition.fail(MEMBER, &failed, START, START);
     partition.forget(MEMBER, START);
     write(&mut partition, &mut log);
 
     let mut partition = lead(&mut log, due / 2);
     assert_eq!(lease(&mut partition, 3), (vec![0, 2], vec![]));
     assert_eq!(partition.next_change(due / 2, START), Some(due));
-    partition.end_waits(due, 0);
+    partition.end_waits(&limited(0), due, START);
     assert_eq!(lease(&mut partition, 3), (vec![1], vec![(offset, 1)]));
 }
 
@@ -156,7 +171,7 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
         partition.claim(MEMBER, &[(offset, offset.next())], START),
         1
     );
-    partition.end_waits(Duration::from_secs(2), 0);
+    partition.end_waits(&limited(0), Duration::from_secs(2), START);
     assert_eq!(lease(&mut partition, 3).0, [1, 2]);
 }
 
@@ -164,7 +179,7 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
 #[test]
 fn record_leased_again_stays_with_its_second_member() {
     let (second, offset) = (MemberId::new(8), Offset::ZERO);
-    let failed = first_failure(offset, 0);
+    let failed = first_failure(offset, 1_000);
     for failure_comes_first in [true, false] {
         let mut log = log();
         let mut last = lead(&mut log, START);
@@ -180,15 +195,14 @@ fn record_leased_again_stays_with_its_second_member() {
         if !failure_comes_first {
             claim(&mut partition);
         }
-        let due = Duration::from_secs(1);
         if partition.may_have_had(MEMBER, &failed) {
-            partition.fail(MEMBER, &failed, due, RetryDelay::default());
+            partition.fail(MEMBER, &failed, START, START);
         }
         partition.claim(MEMBER, &[], START);
         if failure_comes_first {
             claim(&mut partition);
         }
-        partition.end_waits(Duration::from_secs(2), 0);
+        partition.end_waits(&limited(0), Duration::from_secs(2), START);
         assert_eq!(lease(&mut partition, 3).0, [1, 2]);
     }
 }
@@ -200,10 +214,10 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
     let mut partition = take_over(&log, START);
     let failed = first_failure(offset, 60_000);
     assert!(partition.may_have_had(MEMBER, &failed));
-    partition.fail(MEMBER, &failed, due, RetryDelay::default());
+    partition.fail(MEMBER, &failed, START, START);
     partition.claim(MEMBER, &[], START);
     assert_eq!(lease(&mut partition, 3), (vec![1, 2], vec![]));
-    partition.end_waits(due, 0);
+    partition.end_waits(&limited(0), due, START);
     assert_eq!(lease(&mut partition, 3), (vec![0], vec![(offset, 1)]));
 }
 
@@ -265,6 +279,7 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
         member: MEMBER,
         length_ms: 60_000,
         is_timed: true,
+        has_neighbours: false,
         worker: None,
     };
     let delivery = StoredDelivery {
@@ -284,7 +299,7 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
             (1, 0)
         );
         assert_eq!(lease(&mut partition, 3).0, [1, 2]);
-        partition.end_waits(hold, attempts_max);
+        partition.end_waits(&limited(attempts_max), hold, START);
         assert!(!partition.is_current(MEMBER, MEMBER, &record));
         // Another leader may have extended the lease, unless this one can still write.
         assert!(lease(&mut partition, 3).0.is_empty());

@@ -60,9 +60,16 @@ impl World {
             Operation::Change(offset, action) => {
                 let offset = Offset::new(offset);
                 // The handler of a changed job may overlap with others.
-                if state.partitions[&key(0)].holder_of(offset).is_none() {
+                if state.partitions[&key(0)].holder_of(offset).is_none()
+                    && let Some(cursor) = self.log[&key(0)].get(GROUP)
+                {
+                    let stored = StoredPosition {
+                        partition: key(0),
+                        cursor,
+                        records: Offset::ZERO..Offset::new(self.end),
+                    };
                     let changed =
-                        state.apply_job_change(self.now, 0, key(0), JobChange { offset, action });
+                        state.apply_job_change(self.now, 0, &stored, JobChange { offset, action });
                     assert_ne!(changed, Err(JobRefusal::EarlierClient));
                 }
             }

@@ -44,8 +44,8 @@ fn member_that_comes_back_has_its_whole_session_time_again() {
     let mut world = World::new(GroupOrder::None);
     let stored = |world: &World| {
         let cursor = world.log[&key(0)].get(GROUP).unwrap();
-        let (_, session_ms) = cursor.holders().next().unwrap();
-        Duration::from_millis(u64::from(session_ms))
+        let (_, holder) = cursor.holders().next().unwrap();
+        Duration::from_millis(u64::from(holder.session_ms))
     };
     world.apply(ModelStep::Start(0));
     world.apply(ModelStep::Wait(4));

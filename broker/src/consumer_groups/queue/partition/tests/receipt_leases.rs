@@ -25,6 +25,7 @@ fn with_lease(log: &mut Cursors, is_timed: bool) -> QueuePartition {
         member: MEMBER,
         length_ms: 10_000,
         is_timed,
+        has_neighbours: false,
         worker: Some((Text::default(), worker)),
     };
     let delivery = StoredDelivery {
@@ -71,16 +72,20 @@ fn kept_lease_counts_an_attempt_only_after_its_crash() {
         let mut log = log();
         let mut partition = with_lease(&mut log, false);
         let member_end = 100 * LENGTH;
-        partition.end_waits(member_end, 1);
+        partition.end_waits(&limited(1), member_end, START);
         if has_crashed {
-            partition.count_crash(MEMBER, FIRST, 1);
+            partition.count_crash(MEMBER, FIRST, &limited(1), START, START);
         }
         partition.forget(MEMBER, member_end);
 
-        partition.end_waits(member_end + LENGTH - Duration::from_millis(1), 1);
+        partition.end_waits(
+            &limited(1),
+            member_end + LENGTH - Duration::from_millis(1),
+            START,
+        );
         assert_eq!(valid_numbers(&partition), [NUMBER]);
 
-        partition.end_waits(member_end + LENGTH, 1);
+        partition.end_waits(&limited(1), member_end + LENGTH, START);
         write(&mut partition, &mut log);
         assert!(valid_numbers(&take_over(&log, START)).is_empty());
         assert_eq!(log.get(GROUP).unwrap().parked(), u64::from(has_crashed));
