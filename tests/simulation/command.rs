@@ -27,6 +27,7 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --outage N      every handler fails for --seconds, in groups with 12 and with N jobs; the last option
   --links         run the simulated cells of the table of narrow links, or those in LINK_CELLS
   --slow CELL     run a cell of the table of what can be slow, or `all`; the last option
+  --month CELL    run a queue with bad jobs, such as `key-many`, or `all`; the last option
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
@@ -54,6 +55,8 @@ pub(crate) enum Command {
     Links { aloud: bool },
     /// Run a cell of the table of what can be slow.
     Slow { cell: String, aloud: bool },
+    /// Run a queue with bad jobs.
+    Month { cell: String, aloud: bool },
     /// Write a copy of the source with planted bugs.
     Plant(PathBuf),
     /// Find out how many seeds it takes to detect these bugs.
@@ -135,6 +138,10 @@ impl Command {
                 "--slow" => {
                     let cell = value()?.clone();
                     return Ok(Self::Slow { cell, aloud });
+                }
+                "--month" => {
+                    let cell = value()?.clone();
+                    return Ok(Self::Month { cell, aloud });
                 }
                 "--hunt" => hunts = true,
                 "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),

@@ -118,7 +118,8 @@ pub(crate) fn run(batch: &Batch, jobs: u64) -> bool {
     })
 }
 
-fn call<T: Send + 'static>(
+/// Runs a task on the first client, and waits for its success.
+pub(crate) fn call<T: Send + 'static>(
     world: &mut World,
     task: impl Future<Output = quorate::Result<T>> + Send + 'static,
 ) -> T {

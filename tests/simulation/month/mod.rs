@@ -1,0 +1,281 @@
+//! The end of a month of a real queue, on default settings: bad jobs harm only themselves.
+//!
+//! It begins with the pile of failing jobs that the month has left. Beside a steady load come jobs
+//! that kill their workers, a backlog in one partition, a restart of each broker, and an outage.
+
+mod jobs;
+mod queue;
+mod workers;
+
+use std::ops::Range;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::retry_wait;
+
+use crate::batch::STACK_BYTES;
+use crate::month::jobs::{JobHistory, JobKind};
+use crate::month::queue::{QueueShape, SimulatedQueue, usual_kind};
+use crate::{clock, interpose, trace};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+/// For each slot. Half of them time out, so one attempt of each takes longer than any backoff.
+const PILE: usize = 30;
+/// A minute of work for all workers.
+const BACKLOG: usize = 1_200;
+/// A phase ends when this part of its jobs is done. The others may wait for the lease or the
+/// session of a crashed worker.
+const MOST_PERCENT: usize = 90;
+const PHASE_TIME_MAX: Duration = Duration::from_secs(480);
+
+const fn shape(order: &'static str, uses_take: bool, size: usize, slots: usize) -> QueueShape {
+    QueueShape {
+        order,
+        uses_take,
+        size,
+        slots,
+    }
+}
+
+/// The one cell that has no pile, and other faults.
+const DEAD_GATEWAYS: &str = "dead-gateways";
+const CELLS: [(&str, QueueShape); 11] = [
+    (DEAD_GATEWAYS, shape("none", true, 3, 1)),
+    ("none-one", shape("none", false, 1, 1)),
+    ("none-many", shape("none", false, 3, 2)),
+    ("none-one-take", shape("none", true, 1, 1)),
+    ("none-many-take", shape("none", true, 3, 1)),
+    ("key-one", shape("key", false, 1, 1)),
+    ("key-many", shape("key", false, 3, 2)),
+    ("key-one-take", shape("key", true, 1, 1)),
+    ("key-many-take", shape("key", true, 3, 1)),
+    ("partition-one", shape("partition", false, 1, 1)),
+    ("partition-many", shape("partition", false, 3, 2)),
+];
+
+/// Runs one cell, or `all`. Returns whether all checks hold.
+pub(crate) fn run(wanted: &str, aloud: bool) -> bool {
+    let names = CELLS.map(|(name, _)| name);
+    if wanted == "all" {
+        let program = std::env::current_exe().unwrap();
+        let run = |name| {
+            Command::new(&program)
+                .args(["--month", name])
+                .status()
+                .unwrap()
+        };
+        return names.map(run).iter().all(|status| status.success());
+    }
+    let Some((name, shape)) = CELLS.into_iter().find(|(name, _)| *name == wanted) else {
+        eprintln!(
+            "unknown cell `{wanted}`; there are all, {}",
+            names.join(", ")
+        );
+        return false;
+    };
+
+    println!("{wanted}");
+    interpose::enable(0);
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    let simulation = thread.spawn(move || simulate(name, shape, aloud)).unwrap();
+    simulation.join().is_ok_and(|figures| figures.exceeded == 0)
+}
+
+/// Prints figures beside their limits.
+#[derive(Default)]
+struct LimitChecks {
+    exceeded: usize,
+}
+
+impl LimitChecks {
+    fn at_most(&mut self, limit: u64, found: u64, what: &str) {
+        let verdict = if found <= limit { "ok" } else { "FAILED" };
+        println!("  {verdict:6} {found:5} of at most {limit:3}: {what}");
+        self.exceeded += usize::from(found > limit);
+    }
+}
+
+fn simulate(name: &str, shape: QueueShape, aloud: bool) -> LimitChecks {
+    let dir = tempfile::tempdir().unwrap();
+    trace::begin(None, aloud);
+    let mut queue = SimulatedQueue::new(shape, dir.path());
+    let mut checks = LimitChecks::default();
+    if name == DEAD_GATEWAYS {
+        lose_gateways(&mut queue, &mut checks);
+        return checks;
+    }
+
+    let slots = shape.size * shape.slots;
+    let half = PILE * slots / 2;
+    queue.publish(half, shape.size, |_| JobKind::TimesOut);
+    queue.publish(half, shape.size, |_| JobKind::FailsAtOnce);
+    if shape.order != "partition" {
+        queue.age_pile();
+    }
+    for _ in 0..2 {
+        queue.publish(1, 1, |_| JobKind::KillsItsWorker);
+        queue.run_for(MINUTE);
+    }
+
+    work_off_a_backlog(&mut queue, shape, &mut checks);
+    let before_the_faults = 0..queue.published();
+    queue.run_until_done(&before_the_faults, 100, 3 * MINUTE);
+    check_first_retries(
+        &queue.handler.seen.lock().jobs[before_the_faults],
+        &mut checks,
+    );
+
+    for broker in queue.world.running() {
+        queue.world.kill(broker, false, SECOND);
+        queue.run_for(15 * SECOND);
+    }
+    let all = recover_from_an_outage(&mut queue, &mut checks);
+    queue.run_until_done(&all, 100, PHASE_TIME_MAX);
+    checks.at_most(
+        0,
+        queue.unfinished(&all) as u64,
+        "good jobs that were never done",
+    );
+
+    if shape.order != "partition" {
+        try_the_whole_pile(&mut queue, 2 * half, &mut checks);
+    }
+
+    let seen = queue.handler.seen.lock();
+    check_backoffs(&seen.jobs, &mut checks);
+    if shape.order != "none" {
+        checks.at_most(
+            0,
+            seen.overtaken as u64,
+            "jobs that were overtaken in their key",
+        );
+    }
+    checks
+}
+
+fn work_off_a_backlog(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut LimitChecks) {
+    let slots = shape.size * shape.slots;
+    // In partition order, only one slot can work on it.
+    let jobs = if shape.order == "partition" {
+        BACKLOG / slots
+    } else {
+        BACKLOG
+    };
+    queue.handler.seen.lock().wasted = Duration::ZERO;
+    let backlog = queue.publish(jobs, 1, usual_kind);
+
+    let took = queue
+        .run_until_done(&backlog, MOST_PERCENT, PHASE_TIME_MAX)
+        .as_secs();
+
+    let wasted = queue.handler.seen.lock().wasted.as_secs();
+    checks.at_most(420, took, "seconds for the backlog");
+    checks.at_most(
+        60,
+        100 * wasted / took / slots as u64,
+        "percent of that time for failing retries",
+    );
+}
+
+/// Returns the jobs up to the end of the outage.
+fn recover_from_an_outage(queue: &mut SimulatedQueue, checks: &mut LimitChecks) -> Range<usize> {
+    queue.handler.seen.lock().is_outage = true;
+    queue.run_for(3 * MINUTE);
+    queue.handler.seen.lock().is_outage = false;
+
+    let all = 0..queue.published();
+    let took = queue.run_until_done(&all, MOST_PERCENT, PHASE_TIME_MAX);
+    checks.at_most(300, took.as_secs(), "seconds to catch up after the outage");
+    all
+}
+
+fn try_the_whole_pile(queue: &mut SimulatedQueue, pile: usize, checks: &mut LimitChecks) {
+    let handler = Arc::clone(&queue.handler);
+    let starved = || {
+        handler.seen.lock().jobs[..pile]
+            .iter()
+            .filter(|job| job.attempts.is_empty())
+            .count()
+    };
+
+    let end = clock::now() + 2 * PHASE_TIME_MAX;
+    while starved() > 0 && clock::now() < end {
+        queue.run_for(SECOND);
+    }
+    checks.at_most(0, starved() as u64, "jobs of the pile that got no attempt");
+}
+
+/// Kills each broker together with a gateway that has a caller of `take`.
+fn lose_gateways(queue: &mut SimulatedQueue, checks: &mut LimitChecks) {
+    let backlog = queue.publish(2 * BACKLOG, 1, |_| JobKind::Good);
+    for broker in queue.world.running() {
+        queue.start_second_gateway();
+        queue.run_for(5 * SECOND);
+
+        queue.kill_second_gateway();
+        queue.world.kill(broker, false, 10 * SECOND);
+        queue.run_for(15 * SECOND);
+    }
+
+    let seen = queue.handler.seen.lock();
+    let jobs = &seen.jobs[backlog];
+    let starts = jobs
+        .iter()
+        .flat_map(|job| &job.attempts)
+        .map(|(_, start)| *start);
+    let mut starts: Vec<_> = starts.chain([clock::now()]).collect();
+    starts.sort_unstable();
+    let gap = starts
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .max()
+        .unwrap();
+    checks.at_most(
+        2_000,
+        gap.as_millis() as u64,
+        "milliseconds in which the backlog stood still",
+    );
+    checks.at_most(
+        0,
+        jobs.iter().filter(|job| job.attempts.len() > 1).count() as u64,
+        "jobs that ran twice within their leases",
+    );
+}
+
+fn check_first_retries(jobs: &[JobHistory], checks: &mut LimitChecks) {
+    let failed_once = jobs.iter().filter(|job| job.kind == JobKind::FailsOnce);
+    let waits = failed_once.filter_map(|job| {
+        let (_, failed) = job.attempts.first()?;
+        let retried = job
+            .attempts
+            .get(1)
+            .map_or_else(clock::now, |(_, time)| *time);
+        Some((retried - *failed).as_secs())
+    });
+    let mut waits: Vec<_> = waits.collect();
+    waits.sort_unstable();
+
+    // Without any first attempt, these jobs have waited throughout.
+    let usual = waits.get(waits.len() * MOST_PERCENT / 100).copied();
+    checks.at_most(
+        60,
+        usual.unwrap_or(PHASE_TIME_MAX.as_secs()),
+        "seconds until most jobs that failed once were retried",
+    );
+}
+
+fn check_backoffs(jobs: &[JobHistory], checks: &mut LimitChecks) {
+    let crashing = jobs
+        .iter()
+        .filter(|job| job.kind == JobKind::KillsItsWorker);
+    let early = crashing
+        .flat_map(|job| job.attempts.windows(2))
+        .filter(|pair| {
+            let (attempt, began) = pair[0];
+            let (next, retried) = pair[1];
+            next > attempt && retried < began + retry_wait(SECOND, attempt)
+        });
+    checks.at_most(0, early.count() as u64, "crashes without a backoff");
+}

@@ -1,0 +1,256 @@
+//! A cluster with one group, its producer, and workers that are restarted after each crash.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::{Client, Message, Producer};
+use quorate_protocol::FEATURE_LEVELS;
+
+use crate::clock;
+use crate::month::jobs::{JobHandler, JobHistory, JobKind};
+use crate::month::workers::{NAME, TakeMember, run_member};
+use crate::outage::call;
+use crate::world::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// All workers together could do this many good jobs in a second, and get a tenth of that.
+const CAPACITY: u32 = 20;
+const JOBS_PER_SECOND: usize = 2;
+/// Good jobs have this many keys. Each bad job has its own.
+const KEYS: usize = 30;
+/// In partition order, bad jobs have partitions of their own. The last is for those that crash.
+const BLOCKED_PARTITIONS: usize = 13;
+/// How often each job of the pile has failed when the workers start.
+const PILE_ATTEMPTS: u32 = 5;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct QueueShape {
+    pub(super) order: &'static str,
+    pub(super) uses_take: bool,
+    /// The number of brokers, of workers, and of partitions with good jobs.
+    pub(super) size: usize,
+    /// The jobs that each worker handles at a time.
+    pub(super) slots: usize,
+}
+
+pub(super) struct SimulatedQueue {
+    pub(super) world: World,
+    pub(super) handler: Arc<JobHandler>,
+    shape: QueueShape,
+    client: Client,
+    producer: Producer,
+    gateway: Option<Arc<TakeMember>>,
+    /// The workers that start in the next second.
+    stopped: Vec<usize>,
+}
+
+impl SimulatedQueue {
+    pub(super) fn new(shape: QueueShape, dir: &Path) -> Self {
+        let mut world = World::new(0, dir, shape.size as u16, 0, 0, shape.size as u8 + 1);
+        let connecting = world.clients[0].start(&world.network);
+        let client = call(&mut world, async move { Ok(connecting.connect().await) });
+        let producer = call(&mut world, create(client.clone(), shape));
+        let gateway = shape
+            .uses_take
+            .then(|| call(&mut world, TakeMember::join(client.clone())));
+
+        let handler = JobHandler {
+            work_time: SECOND * (shape.size * shape.slots) as u32 / CAPACITY,
+            seen: Default::default(),
+        };
+        Self {
+            world,
+            handler: Arc::new(handler),
+            shape,
+            client,
+            producer,
+            gateway,
+            stopped: (1..=shape.size).collect(),
+        }
+    }
+
+    pub(super) fn published(&self) -> usize {
+        self.handler.seen.lock().jobs.len()
+    }
+
+    /// Publishes jobs to the first `partitions`, and returns their numbers.
+    pub(super) fn publish(
+        &self,
+        count: usize,
+        partitions: usize,
+        kind_of: impl Fn(usize) -> JobKind,
+    ) -> Range<usize> {
+        let numbers = self.published()..self.published() + count;
+        let mut messages = Vec::new();
+        for number in numbers.clone() {
+            let kind = kind_of(number);
+            messages.push(self.message(number, kind, number % partitions));
+            self.handler.seen.lock().jobs.push(JobHistory {
+                kind,
+                attempts: Vec::new(),
+                is_done: false,
+            });
+        }
+
+        let producer = self.producer.clone();
+        self.world.clients[0].host.spawn(async move {
+            for message in messages {
+                drop(producer.send(message).await.unwrap());
+            }
+        });
+        numbers
+    }
+
+    fn message(&self, number: usize, kind: JobKind, usual_partition: usize) -> Message {
+        let last = BLOCKED_PARTITIONS - 1;
+        let partition = match kind {
+            _ if kind.can_succeed() || self.shape.order != "partition" => usual_partition,
+            JobKind::KillsItsWorker => self.shape.size + last,
+            _ => self.shape.size + number % last,
+        };
+        let key = if kind.can_succeed() {
+            format!("{partition}-{}", number % KEYS)
+        } else {
+            number.to_string()
+        };
+
+        Message::new(number.to_string())
+            .key(key)
+            .partition(partition as u32)
+    }
+
+    /// Lets each job of a work queue fail several times, in place of the weeks before the test.
+    pub(super) fn age_pile(&mut self) {
+        let jobs = self.published();
+        let client = self.client.clone();
+
+        call(&mut self.world, async move {
+            let mut group = client.group(NAME).topics([NAME]).await?;
+            for _ in 0..PILE_ATTEMPTS {
+                let mut held = Vec::new();
+                while held.len() < jobs {
+                    held.extend(group.next_batch(jobs).await?);
+                }
+                for job in held {
+                    job.nack(Some(Duration::ZERO));
+                }
+            }
+            group.close().await;
+            Ok(())
+        });
+    }
+
+    /// Runs the steady load for a time.
+    pub(super) fn run_for(&mut self, time: Duration) {
+        for _ in 0..time.as_secs() {
+            self.run_a_second();
+        }
+    }
+
+    /// Runs the steady load until `percent` of the good ones among these jobs are done, or for
+    /// `limit`. Returns how long that has taken.
+    pub(super) fn run_until_done(
+        &mut self,
+        jobs: &Range<usize>,
+        percent: usize,
+        limit: Duration,
+    ) -> Duration {
+        let began = clock::now();
+        let allowed = self.unfinished(jobs) * (100 - percent) / 100;
+
+        while self.unfinished(jobs) > allowed && clock::now() < began + limit {
+            self.run_a_second();
+        }
+        clock::now() - began
+    }
+
+    pub(super) fn unfinished(&self, jobs: &Range<usize>) -> usize {
+        let seen = self.handler.seen.lock();
+        let jobs = seen.jobs[jobs.clone()].iter();
+        jobs.filter(|job| job.kind.can_succeed() && !job.is_done)
+            .count()
+    }
+
+    fn run_a_second(&mut self) {
+        for worker in std::mem::take(&mut self.stopped) {
+            self.start_worker(worker);
+        }
+        self.publish(JOBS_PER_SECOND, self.shape.size, usual_kind);
+
+        let end = clock::now() + SECOND;
+        while clock::now() < end {
+            self.world.tick(end);
+
+            let crashed = std::mem::take(&mut self.handler.seen.lock().crashed);
+            for worker in crashed {
+                // A caller of `take` runs on the host of its gateway, and only stops answering.
+                self.world.clients[worker].host.kill();
+                self.stopped.push(worker);
+            }
+        }
+    }
+
+    /// Starts another gateway with one caller, on a host that callers of `take` leave unused.
+    pub(super) fn start_second_gateway(&mut self) {
+        let handler = Arc::clone(&self.handler);
+        let connecting = self.world.clients[1].start(&self.world.network);
+        self.world.clients[1].host.spawn(async move {
+            let gateway = TakeMember::join(connecting.connect().await).await.unwrap();
+            gateway.run_caller(handler, 1).await;
+        });
+    }
+
+    pub(super) fn kill_second_gateway(&mut self) {
+        self.world.clients[1].host.kill();
+    }
+
+    fn start_worker(&mut self, worker: usize) {
+        let handler = Arc::clone(&self.handler);
+        if let Some(gateway) = &self.gateway {
+            let caller = Arc::clone(gateway).run_caller(handler, worker);
+            self.world.clients[0].host.spawn(caller);
+            return;
+        }
+
+        let slots = self.shape.slots;
+        let connecting = self.world.clients[worker].start(&self.world.network);
+        self.world.clients[worker].host.spawn(async move {
+            run_member(connecting.connect().await, handler, worker, slots).await;
+        });
+    }
+}
+
+/// One job in a hundred always fails, and about four fail once.
+pub(super) const fn usual_kind(number: usize) -> JobKind {
+    match (number % 200, number % 23) {
+        (0, _) => JobKind::TimesOut,
+        (100, _) => JobKind::FailsAtOnce,
+        (_, 0) => JobKind::FailsOnce,
+        _ => JobKind::Good,
+    }
+}
+
+async fn create(client: Client, shape: QueueShape) -> quorate::Result<Producer> {
+    let admin = client.admin();
+    while !admin
+        .cluster_status()
+        .await
+        .is_ok_and(|status| status.feature_level == *FEATURE_LEVELS.end())
+    {
+        tokio::time::sleep(SECOND).await;
+    }
+
+    let blocked = if shape.order == "partition" {
+        BLOCKED_PARTITIONS
+    } else {
+        0
+    };
+    admin
+        .create_topic(NAME)
+        .partitions((shape.size + blocked) as _)
+        .await?;
+    admin.create_group(NAME).set("order", shape.order).await?;
+    client.producer(NAME).await
+}
