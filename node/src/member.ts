@@ -151,13 +151,13 @@ export class Member {
    * handler that blocks the event loop is not taken for silence.
    */
   #watch(socket: WebSocket, leaseMs: number): NodeJS.Timeout {
-    let { bytesRead } = socket;
+    let { bytesArrived } = socket;
     this.#silentMs = 0;
 
     const look = (): void => {
-      const isSilent = socket.bytesRead === bytesRead;
+      const isSilent = socket.bytesArrived === bytesArrived;
       this.#silentMs = isSilent ? this.#silentMs + SILENCE_CHECK_MS : 0;
-      ({ bytesRead } = socket);
+      ({ bytesArrived } = socket);
 
       if (this.#silentMs >= leaseMs / 2) socket.abort();
       else if (isSilent) socket.ping();

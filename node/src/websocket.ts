@@ -39,6 +39,15 @@ export class WebSocket {
     return this.#socket.bytesRead;
   }
 
+  /**
+   * As `bytesRead`, but with the TLS record that is still arriving, which can take many seconds on
+   * a narrow link. Node has no public property for that.
+   */
+  get bytesArrived(): number {
+    const { _handle: tls } = this.#socket as { _handle?: { _parent?: { bytesRead?: number } } | null };
+    return tls?._parent?.bytesRead ?? this.bytesRead;
+  }
+
   ping(): void {
     this.#write(PING, Buffer.alloc(0));
   }

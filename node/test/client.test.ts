@@ -1102,6 +1102,37 @@ test('idle worker leaves a silent gateway, with leases and without', async (t) =
   await Promise.all([leaves({ type: 'ack', lease_ms: 2000 }), leaves({ type: 'ack' })]);
 });
 
+test('worker stays while one TLS record arrives slowly', async (t) => {
+  const { url, server } = await standIn(t, () => 0);
+  server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack', lease_ms: 4000 }], (write) => write({ type: 'info', msg: 'draining', padding: 'x'.repeat(8_000) })));
+
+  let connections = 0;
+  const stop = new AbortController();
+  const relay = createServer((near) => {
+    const far = createConnection(Number(new URL(url).port), '127.0.0.1');
+    t.after(() => [near, far].forEach((socket) => socket.destroy()));
+    near.on('error', () => far.destroy()).pipe(far);
+
+    const forward = async (): Promise<void> => {
+      for await (const chunk of far as AsyncIterable<Buffer>) {
+        for (let at = 0; at < chunk.length; at += 100) {
+          near.write(chunk.subarray(at, at + 100));
+          if (connections > 0) await sleep(60);
+        }
+        if (chunk.length > 8_000) break;
+      }
+    };
+    void forward().catch(() => 0).finally(() => (stop.abort(), near.destroy()));
+  }).listen(0, '127.0.0.1');
+  t.after(() => relay.close());
+  await once(relay, 'listening');
+
+  const warnings: Error[] = [];
+  const gateways = [`https://127.0.0.1:${(relay.address() as AddressInfo).port}`];
+  await connect({ gateways, onWarning: (warning) => warnings.push(warning) }).run('g', ['t'], () => 0, { signal: stop.signal, onConnect: () => connections++ });
+  assert.deepEqual([connections, warnings], [1, []]);
+});
+
 test('gateway of 0.6 is joined without a name', async (t) => {
   const { url, server } = await standIn(t, () => 0);
   server.on('upgrade', (_, socket) => serveSocket(socket, [UNKNOWN_NAME], (write) => write({ type: 'ack' })));
