@@ -90,10 +90,13 @@ type Arrival = Result<Vec<Record>, quorate::Error>;
 /// Prints records until the end position, the count, the timeout or a signal, or until standard
 /// output is closed.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    match arguments.group {
-        Some(_) => logging::start_member(invocation.verbose, invocation.output.is_json()),
-        None => logging::start_client(invocation.verbose),
+    // Only a warning says that a topic of a pattern is left out.
+    if arguments.group.is_some() || arguments.is_merged() {
+        logging::start_member(invocation.verbose, invocation.output.is_json());
+    } else {
+        logging::start_client(invocation.verbose);
     }
+
     let mut settings = invocation.settings(&arguments.connection)?;
     let from = match arguments.group {
         Some(_) => "group.from",

@@ -327,3 +327,30 @@ fn operator_sees_and_parks_failing_jobs_in_each_order() {
         assert_eq!(worker.next()["offset"], 1, "{order}");
     }
 }
+
+#[quorate_tests::test]
+fn redrive_warns_of_a_dead_letter_that_it_skips() {
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+    for command in [
+        "topic create failed",
+        "topic create prices --storage compacted",
+        "group create shop dead_letter=failed",
+        "pub prices bad --key apple",
+    ] {
+        text(&home, command);
+    }
+    let mut work = home.command(&words("work prices --group shop --json"));
+    let _worker = JsonProcess::start(work.args(["--", "sh", "-c", HANDLER]));
+    text(&home, "sub failed --from earliest --count 1");
+    text(&home, "pub prices good --key apple");
+
+    for option in ["--dry-run", "--json"] {
+        let ran = home.run(&["group", "redrive", "shop", "--dead-letters", option]);
+        assert!(
+            ran.code == 0 && ran.stderr.contains("skipping 1 dead letter"),
+            "{}",
+            ran.stderr
+        );
+    }
+}

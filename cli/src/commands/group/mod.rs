@@ -61,7 +61,14 @@ pub(crate) enum Command {
 
 /// Runs a subcommand of `group`.
 pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
-    logging::start_client(invocation.verbose);
+    match command {
+        // The client warns of the dead letters that it skips.
+        Command::Redrive(_) => {
+            logging::start_member(invocation.verbose, invocation.output.is_json())
+        }
+        _ => logging::start_client(invocation.verbose),
+    }
+
     match command {
         Command::Create(arguments) => configure::run(&configure::CREATE, &arguments, invocation),
         Command::Set(arguments) => configure::run(&configure::SET, &arguments, invocation),
