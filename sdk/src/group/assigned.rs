@@ -256,6 +256,10 @@ impl Assigned {
         }
         state.check_term(key, term)?;
         state.remove_if_lapsed(key, now);
+        let former = state.partitions.get(&key).map(|owned| owned.broker);
+        if let Some(former) = former.filter(|former| *former != broker) {
+            state.guard.replace_leader(key, former);
+        }
 
         let same = |owned: &&mut OwnedPartition| {
             owned.progress.generation == assign.generation

@@ -265,6 +265,12 @@ impl CrashGuard {
             .take_if(|running| running.candidate.partition == partition);
     }
 
+    /// A partition has another leader than `former`, which may be dead and confirm nothing.
+    pub(super) fn replace_leader(&mut self, partition: PartitionKey, former: BrokerId) {
+        self.forget(partition);
+        self.awaited.remove(&former);
+    }
+
     /// Withdraws the announcement of a record that the application has not polled for again.
     pub(super) fn expire(&mut self, now: Duration) {
         if now >= self.confirm_by
@@ -410,6 +416,22 @@ mod tests {
         assert_eq!(guard.spent, allowed);
         guard.allow(NOW + allowed + SPENT_MEMORY, allowed);
         assert_eq!(guard.spent, Duration::ZERO);
+    }
+
+    #[test]
+    fn record_does_not_wait_for_a_replaced_leader() {
+        let mut guard = CrashGuard::default();
+        let former = BrokerId::new(2);
+        let record = candidate(0, Suspicion::None);
+        let announced = GuardedRecord {
+            assignment: Some((former, 1)),
+            ..record
+        };
+        guard.admit(NOW, announced, 0).unwrap_err();
+
+        guard.replace_leader(record.partition, former);
+
+        assert_eq!(deliver(&mut guard, record, 0), Some(Some(0)));
     }
 
     #[test]
