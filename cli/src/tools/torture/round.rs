@@ -45,6 +45,9 @@ const TIME_BEFORE_COPIES: Duration = Duration::from_secs(2);
 const SLOW_LINK: &str = "slow_link";
 /// How long jobs are published while a broker is stopped: two extensions of each lease.
 const STOPPED_TIME: Duration = Duration::from_secs(4);
+/// Longer than a session and a lease, and shorter than the timeouts of idle connections.
+const SILENT_TIME: Duration = Duration::from_secs(30);
+const SILENT_HOST: &str = "silent_host";
 
 /// Runs rounds on one cluster.
 #[derive(Debug)]
@@ -194,6 +197,9 @@ impl<'a> RoundRunner<'a> {
             self.do_planned_work(&mut clients, &topic, random, time)
                 .await?;
         } else {
+            if self.lacks_silent_host() {
+                self.silence_a_host(&mut clients).await?;
+            }
             self.inject_faults(&mut clients, &topic, time).await?;
         }
 
@@ -347,6 +353,34 @@ impl<'a> RoundRunner<'a> {
             queues.finish_jobs().await?;
         }
         self.injector.start(&[broker]).await
+    }
+
+    /// A test has one silent host, unless it is shorter than that fault or has another subject.
+    fn lacks_silent_host(&self) -> bool {
+        self.arguments.time >= SILENT_TIME
+            && self.arguments.brokers > 1
+            && self.other.is_none()
+            && self.power.is_none()
+            && !self.fault_counts.contains_key(SILENT_HOST)
+    }
+
+    /// Unlike a killed process, a silent host closes no connection. Each kind of worker has to
+    /// continue without it. Workers begin at the first gateway, so this comes before other faults.
+    async fn silence_a_host(&mut self, clients: &mut RoundClients) -> Result<(), Failure> {
+        let Some(queues) = &mut clients.queues else {
+            return Ok(());
+        };
+        queues.wait_for_first_runs(1).await?;
+
+        let fault = InjectedFault::Pause(vec![1]);
+        self.count_step(
+            SILENT_HOST,
+            &format!("the host of broker-1 stays silent for {SILENT_TIME:?}"),
+        )?;
+        self.injector.inject(&fault).await?;
+        tokio::time::sleep(SILENT_TIME * 2 / 3).await;
+        queues.expect_runs_beside_silence(SILENT_TIME / 3).await;
+        self.injector.undo(&fault).await
     }
 
     async fn inject_faults(

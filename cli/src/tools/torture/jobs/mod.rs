@@ -15,6 +15,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_checker::{JobVerdict, check_jobs};
 
@@ -166,8 +167,27 @@ impl TestQueues {
             self.publisher.publish(partition, &job).await?;
         }
 
+        self.wait_for_first_runs(PARTITIONS as usize).await
+    }
+
+    /// Waits for `time`, and records a failure for each group that starts no job meanwhile.
+    pub(super) async fn expect_runs_beside_silence(&self, time: Duration) {
+        let before: Vec<_> = self.groups.iter().map(|group| group.runs().len()).collect();
+        tokio::time::sleep(time).await;
+
+        for (group, before) in self.groups.iter().zip(before) {
+            if group.runs().len() == before {
+                group
+                    .calls
+                    .note_refusal("the group started no job while one host was silent");
+            }
+        }
+    }
+
+    /// Waits until each group has started so many jobs.
+    pub(super) async fn wait_for_first_runs(&mut self, runs: usize) -> Result<(), Failure> {
         let begin = clock::now();
-        let is_late = |group: &&WorkerGroup| group.runs().len() < PARTITIONS as usize;
+        let is_late = |group: &&WorkerGroup| group.runs().len() < runs;
         while let Some(late) = self.groups.iter().find(is_late) {
             self.workers.check()?;
             if clock::since(begin) > FAULT_TIMEOUT {
