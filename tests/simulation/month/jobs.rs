@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use quorate::{Offset, Record};
 use tokio::time::sleep;
 
-use crate::clock;
+use crate::{clock, trace};
 
 /// After this time, a job of the kind [`JobKind::TimesOut`] fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,6 +93,10 @@ impl JobHandler {
         }
 
         let job = &mut seen.jobs[number];
+        trace::log(
+            "handler",
+            &format!("{:?} {number}, attempt {attempt}", job.kind),
+        );
         job.attempts.push((attempt, clock::now()));
         Ok((job.kind, job.attempts.len() == 1))
     }

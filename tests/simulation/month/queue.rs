@@ -18,8 +18,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// All workers together could do this many good jobs in a second, and get a tenth of that.
 const CAPACITY: u32 = 20;
 const JOBS_PER_SECOND: usize = 2;
-/// Good jobs have this many keys. Each bad job has its own.
-const KEYS: usize = 30;
+/// Good jobs have this many keys. Each bad job has its own. The outage reaches all of them, and the
+/// responses of two crashed callers of `take` hold less than a tenth.
+const KEYS: usize = 199;
 /// In partition order, bad jobs have partitions of their own. The last is for those that crash.
 const BLOCKED_PARTITIONS: usize = 13;
 /// How often each job of the pile has failed when the workers start.

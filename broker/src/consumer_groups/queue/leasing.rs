@@ -7,7 +7,7 @@ use quorate_protocol::ErrorCode;
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::member_load::LeaseLimits;
-use crate::consumer_groups::queue::retry_turns::{FailedRetry, RetryClass, SLOW_ATTEMPT};
+use crate::consumer_groups::queue::retry_turns::{RetryClass, SLOW_ATTEMPT};
 use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, StreamNumber};
 
 impl WorkQueue {
@@ -57,16 +57,17 @@ impl WorkQueue {
         }
     }
 
-    /// Makes the classes of these retries yield.
-    pub(super) fn count_failed_retries(&mut self, now: Duration, failed: Vec<FailedRetry>) {
-        let Some(longest) = failed.iter().map(|retry| retry.took).max() else {
+    /// Makes the classes of the failed retries yield, once a member can take a record again.
+    pub(super) fn count_failed_retries(&mut self, now: Duration) {
+        if self.failed_retries.is_empty() || self.loads.values().all(|load| load.capacity() == 0) {
             return;
-        };
+        }
+        let failed = std::mem::take(&mut self.failed_retries);
 
         // Each busy member has a slot, and so has each record that is held too long to be only
         // prefetched.
         let mut slots = self.loads.values().filter(|load| load.leased > 0).count() as u64;
-        if longest >= SLOW_ATTEMPT {
+        if failed.iter().any(|retry| retry.took >= SLOW_ATTEMPT) {
             let since = now.saturating_sub(SLOW_ATTEMPT);
             let partitions = self.partitions.values();
             slots = slots.max(

@@ -32,7 +32,7 @@ use quorate_protocol::{
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
-use crate::consumer_groups::queue::retry_turns::RetryTurns;
+use crate::consumer_groups::queue::retry_turns::{FailedRetry, RetryTurns};
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::{
     Action, GroupPartitions, JoinRefusal, Joining, NO_STREAM, Ownership, PartitionKey, QueueEvent,
@@ -61,6 +61,8 @@ pub(super) struct WorkQueue {
     /// Sequence number of the last lease.
     last_lease: u64,
     turns: RetryTurns,
+    /// The retries that have failed since a member could last take a record.
+    failed_retries: Vec<FailedRetry>,
     /// When a record was last done.
     last_ack: Duration,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
@@ -88,6 +90,7 @@ impl WorkQueue {
             withheld_until: VecDeque::new(),
             last_lease: 0,
             turns: RetryTurns::new(),
+            failed_retries: Vec::new(),
             last_ack: Duration::ZERO,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
@@ -233,6 +236,7 @@ impl WorkQueue {
 
         partition.last_ack = self.last_ack;
         partition.end_waits(&self.settings, now, self.wall_start);
+        self.failed_retries.append(&mut partition.failed_retries);
         partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
         partition.update_taken_keys();
@@ -275,9 +279,6 @@ impl WorkQueue {
         if let Some(due) = partition.next_change(now, self.wall_start) {
             self.timers.insert((due, key));
         }
-
-        let failed = std::mem::take(&mut partition.failed_retries);
-        self.count_failed_retries(now, failed);
     }
 }
 
@@ -556,6 +557,7 @@ impl Strategy for WorkQueue {
             for key in std::mem::take(&mut self.changed) {
                 self.visit(now, key);
             }
+            self.count_failed_retries(now);
             self.grant_leases(now);
         }
         self.answer_fetches(now);

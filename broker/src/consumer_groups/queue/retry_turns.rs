@@ -15,6 +15,14 @@ pub(super) const SLOW_ATTEMPT: Duration = Duration::from_secs(2);
 const TIME_PARTS: u32 = 2;
 /// First retries are the likeliest to succeed, so they get the time of this many other classes.
 const FIRST_RETRY_WEIGHT: u32 = 4;
+/// A class of fast jobs yields only for the time beyond this, so that the chance clusters of their
+/// failures delay no retry. It is multiplied by the leaders, as that time is.
+const TOLERANCE: Duration = Duration::from_secs(5);
+/// A handler can go on after its attempt has timed out, which counts until a member asks for a
+/// record again. The workers may also have stopped, so it counts at most this many times the
+/// attempt, and at most this long.
+const OVERRUN_FACTOR: u32 = 16;
+const OVERRUN_MAX: Duration = Duration::from_secs(300);
 
 /// Retries that wait in one line, in the order in which they became due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,12 +101,16 @@ impl FailureHistory {
     }
 }
 
-/// A retry that has just failed.
+/// A retry that has failed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FailedRetry {
     pub(super) class: RetryClass,
-    /// The time since it was leased.
+    /// The class that it joins, if that has no other due retry. That class yields too: otherwise a
+    /// single job would get a further turn in each class that it passes.
+    pub(super) joins: Option<RetryClass>,
+    /// The time from its lease to its failure.
     pub(super) took: Duration,
+    pub(super) failed_at: Duration,
 }
 
 /// Until when each class of one group yields, in all partitions that this broker leads.
@@ -122,13 +134,16 @@ impl RetryTurns {
         }
     }
 
-    /// Makes the class of a failed retry yield. The workers have at least so many `slots`.
+    /// Makes the class of a failed retry yield. Call it when a member can take a record again. The
+    /// workers have at least so many `slots`.
     pub(super) fn add_failure(&mut self, now: Duration, retry: FailedRetry, slots: u32) {
-        let FailedRetry { class, took } = retry;
+        let class = retry.class;
         if class == RetryClass::Requested {
             return;
         }
 
+        let overrun = now.saturating_sub(retry.failed_at).min(OVERRUN_MAX);
+        let took = retry.took + overrun.min(retry.took * OVERRUN_FACTOR);
         let magnitude = took.as_millis().max(1).ilog(4);
         let counted_until = self.counted_until.entry((class, magnitude)).or_default();
         let from = now.saturating_sub(took).max(*counted_until);
@@ -140,20 +155,29 @@ impl RetryTurns {
         let weights: u32 = self.yields_until.keys().map(|class| class.weight()).sum();
         let time = cost * TIME_PARTS * self.leaders * weights / class.weight();
         self.yields_until.insert(class, until + time);
+        if let Some(next) = retry.joins {
+            self.yields_until.entry(next).or_insert(until + time);
+        }
+    }
+
+    fn next_turn(&self, class: RetryClass) -> Duration {
+        match (self.yields_until.get(&class), class) {
+            (None, _) => Duration::ZERO,
+            (Some(until), RetryClass::Failed { is_slow: true, .. }) => *until,
+            (Some(until), _) => until.saturating_sub(TOLERANCE * self.leaders),
+        }
     }
 
     pub(super) fn has_turn(&self, now: Duration, class: RetryClass) -> bool {
-        self.yields_until
-            .get(&class)
-            .is_none_or(|until| *until <= now)
+        self.next_turn(class) <= now
     }
 
     /// The classes that yield, in the order of their next turns.
     pub(super) fn yielding(&self, now: Duration) -> Vec<(Duration, RetryClass)> {
         let all = self
             .yields_until
-            .iter()
-            .map(|(class, until)| (*until, *class));
+            .keys()
+            .map(|class| (self.next_turn(*class), *class));
         let mut yielding: Vec<_> = all.filter(|(until, _)| *until > now).collect();
         yielding.sort_unstable();
         yielding
@@ -175,7 +199,12 @@ mod tests {
 
     fn timeout_after(attempts: u32) -> FailedRetry {
         FailedRetry {
-            class: FailureHistory::stored(attempts).class().unwrap(),
+            class: FailureHistory::default()
+                .after(attempts, Duration::ZERO..TIMEOUT, Duration::ZERO)
+                .class()
+                .unwrap(),
+            joins: None,
+            failed_at: Duration::MAX,
             took: TIMEOUT,
         }
     }
@@ -228,6 +257,49 @@ mod tests {
 
         assert_eq!(class(Duration::ZERO), class(2 * TIMEOUT));
         assert!(class(2 * TIMEOUT) < class(3 * TIMEOUT));
+    }
+
+    #[test]
+    fn blocked_workers_count_up_to_the_limits_of_an_overrun() {
+        for (took, blocked, cost) in [(2, 10, 12), (2, 33, 34), (60, 301, 360)] {
+            let [took, blocked, cost] = [took, blocked, cost].map(Duration::from_secs);
+            let mut turns = RetryTurns::new();
+            let next = timeout_after(2).class;
+            let retry = FailedRetry {
+                took,
+                failed_at: took,
+                joins: Some(next),
+                ..timeout_after(1)
+            };
+
+            turns.add_failure(took + blocked, retry, 1);
+
+            let until = took + blocked + 2 * cost;
+            assert_eq!(turns.yielding(took), [(until, retry.class), (until, next)]);
+        }
+    }
+
+    #[test]
+    fn fast_jobs_yield_only_beyond_the_tolerance() {
+        let class = FailureHistory::stored(1).class().unwrap();
+        for (took, has_turn) in [
+            (TOLERANCE / 2, true),
+            (TOLERANCE / 2 + Duration::from_millis(1), false),
+        ] {
+            let mut turns = RetryTurns::new();
+
+            turns.add_failure(
+                TIMEOUT,
+                FailedRetry {
+                    class,
+                    took,
+                    ..timeout_after(1)
+                },
+                1,
+            );
+
+            assert_eq!(turns.has_turn(TIMEOUT, class), has_turn);
+        }
     }
 
     #[test]

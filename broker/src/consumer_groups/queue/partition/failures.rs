@@ -108,12 +108,19 @@ impl QueuePartition {
             .failed
             .started(offset)
             .unwrap_or_else(|| self.lease_times.of(offset));
-        let took = now.saturating_sub(started);
+        let before = self.failed.history(offset);
+        let history = before.after(failed.attempts, started..now, self.last_ack);
+
         let unrecorded = (offset < self.unrecorded_below).then_some(RetryClass::Unrecorded);
-        let history = self.failed.history(offset);
-        let class = history.class().or(unrecorded);
-        self.failed_retries
-            .extend(class.map(|class| FailedRetry { class, took }));
+        if let Some(class) = before.class().or(unrecorded) {
+            let is_empty = |next: &RetryClass| self.failed.due_classes().all(|due| due != *next);
+            self.failed_retries.push(FailedRetry {
+                class,
+                joins: history.class().filter(is_empty),
+                took: now.saturating_sub(started),
+                failed_at: now,
+            });
+        }
 
         self.changes.push(stored_failure(failed, wall_start + now));
         if failed.aside {
@@ -121,10 +128,7 @@ impl QueuePartition {
         }
 
         self.drop_records(offset, offset.next());
-        self.failed.add(
-            offset,
-            history.after(failed.attempts, started..now, self.last_ack),
-        );
+        self.failed.add(offset, history);
         self.failed
             .wait(offset, now + Duration::from_millis(failed.delay_ms));
     }
