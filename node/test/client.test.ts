@@ -1095,7 +1095,9 @@ test('idle worker leaves a silent gateway, with leases and without', async (t) =
     // The connection itself times out after 45 s.
     const stop = new AbortController();
     const signal = AbortSignal.any([stop.signal, AbortSignal.timeout(30_000)]);
-    const onConnect = (): void => void (++connections === 2 && stop.abort());
+    const onConnect = (): void => {
+      if (++connections === 2) stop.abort();
+    };
     await connect({ gateways: [url] }).run('g', ['t'], () => 0, { signal, onConnect });
     assert.equal(connections, 2);
   };

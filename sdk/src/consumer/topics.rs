@@ -400,7 +400,7 @@ impl TopicsSubscription {
             };
             known.is_refused = true;
             self.retry_at
-                .get_or_insert(self.handle.core.clock.monotonic() + REFUSED_FOR);
+                .get_or_insert_with(|| self.handle.core.clock.monotonic() + REFUSED_FOR);
 
             if let Some(next) = reader.position() {
                 known.start = Start::Offset(next.get());

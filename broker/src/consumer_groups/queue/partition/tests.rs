@@ -75,10 +75,11 @@ fn first_failure(offset: Offset, delay_ms: u64) -> FailedRecord {
 
 /// Settings with this limit of attempts, and no backoff.
 fn limited(attempts_max: u32) -> GroupSettings {
-    let mut settings = GroupSettings::default();
-    settings.retry_attempts_max = attempts_max;
-    settings.retry_backoff_ms = 0;
-    settings
+    GroupSettings {
+        retry_attempts_max: attempts_max,
+        retry_backoff_ms: 0,
+        ..GroupSettings::default()
+    }
 }
 
 fn limits(capacity: u64) -> LeaseLimits {
