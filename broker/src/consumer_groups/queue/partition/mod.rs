@@ -250,6 +250,15 @@ impl QueuePartition {
     pub(super) fn continue_from(mut self, before: Option<Self>) -> Self {
         if let Some(before) = before {
             self.changes = before.changes;
+            // A member that waits for its first write is added again when it needs a lease. If only
+            // the log had it, nothing would remove it there.
+            self.changes.retain(|change| match change {
+                CursorChange::Hold { member, .. } | CursorChange::StoresLeases { member } => {
+                    self.members.contains_key(member)
+                }
+                _ => true,
+            });
+
             self.requests = before.requests;
             self.rewinds = before.rewinds;
             for leases in self.members.values_mut() {

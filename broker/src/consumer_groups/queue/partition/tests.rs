@@ -380,3 +380,18 @@ fn times_are_read_again_once_the_backlog_is_short() {
     lease(&mut partition, 1);
     assert_eq!(partition.take_times_read(START), Some(to));
 }
+
+#[test]
+fn member_that_asks_during_the_first_write_leaves_no_trace() {
+    let mut first = take_over(&Cursors::default(), START);
+    first.create_position();
+    first.take_changes().unwrap();
+    first.add_member(MEMBER, Duration::from_secs(600));
+    let mut log = log();
+
+    let mut loaded = take_over(&log, START).continue_from(Some(first));
+    loaded.forget(MEMBER, START);
+    write(&mut loaded, &mut log);
+
+    assert_eq!(log.get(GROUP).unwrap().holders().count(), 0);
+}
