@@ -322,7 +322,7 @@ fn operator_sees_and_parks_failing_jobs_in_each_order() {
             );
         }
 
-        assert!(text(&home, &format!("group parked {order}")).contains("exit status 1"));
+        assert!(text(&home, &format!("group parked {order}")).contains("exit status: 1"));
         text(&home, &format!("pub {order} good --key ann"));
         assert_eq!(worker.next()["offset"], 1, "{order}");
     }
