@@ -79,7 +79,6 @@ async fn promote(
         ));
     }
     let read_only: Vec<_> = copies.iter().filter(|copy| copy.read_only).collect();
-    output.note_pauses_are_not_copied();
     let question = warn(client, &read_only, &listed, output).await;
     if let Some(question) = question.filter(|_| !options.yes && !options.dry_run)
         && !output.confirm(question)?
