@@ -283,3 +283,19 @@ async fn subscription_says_how_to_pass_an_undecodable_batch() {
     assert!(error.help().unwrap().contains("offset 4"), "{error:?}");
     assert_eq!(jobs.next().await.unwrap().unwrap().text(), Some("after"));
 }
+
+#[quorate_tests::test]
+async fn record_that_the_next_one_acknowledged_is_not_reported_as_lost() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, &["one", "two"]).await;
+
+    for order in ["partition", "none", "key"] {
+        let joining = member(&client, order).commit(Commit::OnNext);
+        let mut group = joining.set("group.order", order).await.unwrap();
+        let first = next(&mut group).await;
+        let _second = next(&mut group).await;
+
+        assert!(first.is_owned(), "{order}");
+        assert!(first.try_ack(), "{order}");
+    }
+}

@@ -143,10 +143,13 @@ impl GroupRecord {
 
     /// Whether this member still owns the partition, and `group.handle_timeout_ms` has not expired.
     /// If not, the record is redelivered regardless of the answer.
+    ///
+    /// It is also false for a job that an operator has taken from this member, except with
+    /// [`Commit::OnNext`](crate::Commit::OnNext) and no handle timeout.
     #[must_use]
     pub fn is_owned(&self) -> bool {
         let delivered = self.delivered.as_ref();
-        delivered.is_some_and(|delivered| self.assigned.owns(delivered))
+        delivered.is_some_and(|delivered| self.assigned.owns(delivered, self.is_acked_by_next()))
     }
 
     /// Restarts `group.handle_timeout_ms` for a record that is still being processed. Returns false

@@ -18,10 +18,14 @@ use crate::runtime::exit_warning::{ExitLosses, UnconfirmedWork};
 
 impl Assigned {
     /// Whether an answer for a record would count.
-    pub(in crate::group) fn owns(&self, delivered: &Delivered) -> bool {
+    pub(in crate::group) fn owns(&self, delivered: &Delivered, acked_by_next: bool) -> bool {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        state.holding(delivered).is_some() && state.owned(delivered, now).is_some()
+
+        // With `Commit::OnNext`, the program may still have a record that is acknowledged.
+        let may_be_acked = acked_by_next && self.options.handle_timeout.is_none();
+        (may_be_acked || state.holding(delivered).is_some())
+            && state.owned(delivered, now).is_some()
     }
 
     /// Restarts a record's handle timeout. Returns false if the record goes to another member.
