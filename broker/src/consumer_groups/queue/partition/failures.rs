@@ -1,4 +1,4 @@
-//! Failed attempts: reported by a member, or caused by its crash. All take `count_failure`.
+//! Failed attempts: reported by a member, or caused by its crash or by an expired lease.
 
 use std::time::Duration;
 
