@@ -285,7 +285,7 @@ async fn subscription_says_how_to_pass_an_undecodable_batch() {
 }
 
 #[quorate_tests::test]
-async fn record_that_the_next_one_acknowledged_is_not_reported_as_lost() {
+async fn record_acked_by_the_next_is_not_lost() {
     let site = Site::new();
     let (_broker, client) = start(&site, &["one", "two"]).await;
 
