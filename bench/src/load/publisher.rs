@@ -70,6 +70,8 @@ impl PublisherTask {
         };
         publisher.finish().await?;
         self.acks.reach(sent).await?;
+        self.check_filling()?;
+
         publisher.disconnect().await;
         Ok(Published {
             producer: self.producer,
@@ -131,6 +133,8 @@ impl PublisherTask {
                     .reach((number + 1).saturating_sub(in_flight))
                     .await;
             }
+            self.check_filling()?;
+
             let space = in_flight - (number - self.acks.answered()).min(in_flight);
             let end = (number + space.clamp(1, self.burst())).min(self.messages_max);
             now = MonotonicTime::now();
@@ -176,6 +180,21 @@ impl PublisherTask {
         }
     }
 
+    /// A number of messages has no time limit, so on a full disk each window of them would wait for
+    /// its timeout in turn. Figures of a topic that lacks some would also name the wrong size.
+    fn check_filling(&self) -> Result<(), BenchError> {
+        if self.messages_max == u64::MAX {
+            return Ok(());
+        }
+
+        match &self.meter.lock().first_error {
+            Some(error) => Err(BenchError::Cluster(format!(
+                "could not fill the topic: {error}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     fn burst(&self) -> u64 {
         let messages = BURST_BYTES / self.size_bytes.max(1);
         u64::try_from(messages)
@@ -191,4 +210,73 @@ impl PublisherTask {
 async fn wait(timer: &Timer, moment: MonotonicTime) -> Result<(), BenchError> {
     let slept = timer.sleep_until(moment).await;
     slept.map_err(BenchError::system("cannot wait for a timer"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::meter::Window;
+    use crate::payload::PayloadKind;
+
+    const IN_FLIGHT: u64 = 4;
+    const STORED: u64 = 10;
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// Acknowledges `STORED` messages, and fails all later ones.
+    struct FullDisk(Arc<Acks>);
+
+    impl Publisher for FullDisk {
+        async fn publish(&mut self, number: u64, _: &[u8]) -> Result<(), BenchError> {
+            assert!(number < STORED + IN_FLIGHT, "publishing goes on");
+            if number < STORED {
+                self.0.acked(number..number + 1);
+            } else {
+                self.0.failed(number, || "the disk is full".to_owned());
+            }
+            Ok(())
+        }
+
+        async fn disconnect(self) {}
+    }
+
+    async fn fill(messages_max: u64) -> Result<Published, BenchError> {
+        let start = MonotonicTime::now();
+        let meter = Arc::new(Mutex::new(Meter::new()?));
+        meter.lock().begin(Window {
+            from: start,
+            until: start.after(HOUR),
+            row: HOUR,
+        });
+
+        let acks = Acks::new(Arc::clone(&meter));
+        let task = PublisherTask {
+            producer: 0,
+            run: 0,
+            size_bytes: 64,
+            payloads: PayloadPool::new(PayloadKind::Random, 64),
+            messages_max,
+            pace: Pace::Closed {
+                in_flight: IN_FLIGHT,
+                slowest_consumer: None,
+            },
+            start,
+            end: start.after(HOUR),
+            acks: Arc::clone(&acks),
+            meter,
+            stop: watch::channel(false).1,
+        };
+        task.run(FullDisk(acks)).await
+    }
+
+    #[tokio::test]
+    async fn filling_fails_with_its_first_failed_message() {
+        assert_eq!(fill(STORED).await.unwrap().acked.count(), STORED);
+
+        for messages in [STORED + 1, 1_000_000] {
+            let error = fill(messages).await.unwrap_err().to_string();
+            assert_eq!(error, "could not fill the topic: the disk is full");
+        }
+    }
 }
