@@ -188,7 +188,7 @@ def test_wrong_message_is_refused_at_once(topic: str) -> None:
         ({"value": b"", "headers": {"a\0": "a"}}, ValueError, "NUL"),
         ({"value": b"", "partition": -1}, ValueError, "partition is -1"),
         ({"value": b"", "timestamp": datetime(2026, 1, 1)}, ValueError, "no time zone"),
-        ({"value": b"", "id": 5.0}, TypeError, "id must be"),
+        ({"value": b"", "id": 5.0}, TypeError, "id must be UUID, int, str or bytes, not float"),
     ]
 
     async def main() -> None:

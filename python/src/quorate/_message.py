@@ -104,8 +104,10 @@ def _id_bytes(id: Id) -> bytes:
         return id.bytes
     elif isinstance(id, int) and not isinstance(id, bool):
         name = b"%d" % id
+    elif isinstance(id, (bytes, bytearray, memoryview)):
+        name = bytes(id)
     else:
-        name = as_bytes(id, "id")  # type: ignore[arg-type]
+        raise TypeError(f"id must be UUID, int, str or bytes, not {type(id).__name__}")
 
     if len(name) == _UUID_CHARACTERS and _UUID.fullmatch(name):
         return bytes.fromhex(name.decode().replace("-", ""))
