@@ -1,14 +1,17 @@
 """Measures this machine, and rewrites the performance page and the figures of the README.
 
-Usage: python3 bench/results.py [--trial] [--pairs N] [--minutes N] QUORATE [ROW]...
+Usage: python3 bench/results.py [--trial] [--pairs N] [--minutes N] [--brokers FILE] QUORATE [ROW]...
        python3 bench/results.py --pages
 
 QUORATE is a build of the profile `dist` or `pgo` with the feature `rivals`, and has libquorate.so
 beside it. `rabbitmq-server` and `nats-server` must be on the PATH, and the machine must be idle.
 
+With `--brokers`, the brokers run FILE, such as the command of a package. The load still comes from
+QUORATE, so that no client of any broker has the advantage of a trained build.
+
 A ROW is the name of a row or a table in bench/rows.py. The default is all rows. Each result is
 saved in bench/results.json as soon as it is measured. A run of all rows keeps no earlier result.
-If rows are named, the others keep theirs only if they are from the same file QUORATE and the same
+If rows are named, the others keep theirs only if they are from the same programs and the same
 machine. With `--minutes`, the rows that have not finished within that time are left out.
 
 A row has five pairs of runs, or as many as `--pairs` says, after one that is discarded. With
@@ -151,9 +154,9 @@ def command_of(table: Table, row: Row) -> str:
 
 
 @cache
-def digest(program: str) -> str:
+def digest(*programs: str) -> str:
     """Tells apart the builds between two releases, which have the same version."""
-    return hashlib.sha256(Path(program).read_bytes()).hexdigest()[:16]
+    return hashlib.sha256(b"".join(Path(one).read_bytes() for one in programs)).hexdigest()[:16]
 
 
 def have_same_origin(one: Result, other: Result) -> bool:
@@ -164,6 +167,12 @@ def have_same_origin(one: Result, other: Result) -> bool:
 def describe(runner: Runner) -> Json:
     """A report with the machine and the build."""
     return runner.bench("pub --nodes 1 --rate 10 --warmup 0s --duration 100ms")
+
+
+def builds(runner: Runner, brokers: Runner) -> str:
+    tools = describe(brokers)["tool"], describe(runner)["tool"]
+    served, load = (f"Quorate {one['version']}, profile `{one['cargo_profile']}`" for one in tools)
+    return served if served == load else f"{served} (load generator: {load})"
 
 
 @cache
@@ -179,28 +188,31 @@ def disk_rate(directory: Path) -> str:
         return f"{blocks / (time.monotonic() - began):.0f} MB/s"
 
 
-def python_run(runner: Runner, row: Row) -> Json:
+def python_run(runner: Runner, brokers: Runner, row: Row) -> Json:
     library = Path(runner.program).with_name("libquorate.so")
     variables = f"PYTHONPATH={page.ROOT}/python/src QUORATE_LIBRARY={library}"
     program = f"env {variables} {sys.executable} {page.ROOT}/python/bench.py {row.arguments}"
-    costs: Json = runner.json(f"dev --quiet --base-port 0 -- {program}")[row.python]
+    costs: Json = brokers.json(f"dev --quiet --base-port 0 -- {program}")[row.python]
     return costs
 
 
-def measure(runner: Runner, table: Table, row: Row, pairs: int, deadline: float) -> Result:
+def measure(
+    runner: Runner, brokers: Runner, table: Table, row: Row, pairs: int, deadline: float
+) -> Result:
     command, metric = command_of(table, row), row.metric
-    link = use_veth(table.mtu) if table.veth else []
+    options = use_veth(table.mtu) if table.veth else []
+    options.append(f"--broker-program {brokers.program}")
 
     def rounds(count: int, *commands: str) -> list[list[Json]]:
-        linked = tuple(" ".join([one, *link]) for one in commands)
+        whole = tuple(" ".join([one, *options]) for one in commands)
         return alternate(
-            replace(runner, in_memory=row.in_memory), table.mtu, linked, count, deadline
+            replace(runner, in_memory=row.in_memory), table.mtu, whole, count, deadline
         )
 
     others: dict[str, Other] = {}
     if row.python:
         set_mtu(table.mtu)
-        runs = [python_run(runner, row) for _ in range(pairs + 1)][1:]
+        runs = [python_run(runner, brokers, row) for _ in range(pairs + 1)][1:]
         values, cpu = [one["msgs_per_s"] for one in runs], [one["cpu_us"] for one in runs]
     elif row.against:
         # One command alternates the brokers, and starts their servers once.
@@ -221,13 +233,13 @@ def measure(runner: Runner, table: Table, row: Row, pairs: int, deadline: float)
             unchanged = [value(one[-1], row.unchanged or metric) for one in reports]
             others["unchanged"] = against_itself(values, unchanged)
 
-    host, tool = describe(runner)["host"], describe(runner)["tool"]
+    host = describe(runner)["host"]
     result = Result(
         command=command,
         mtu=table.mtu,
         machine=f"{host['cores']} cores of {host['cpu']}, {host['fs']}",
-        build=f"Quorate {tool['version']}, profile `{tool['cargo_profile']}`",
-        program=digest(runner.program),
+        build=builds(runner, brokers),
+        program=digest(runner.program, brokers.program),
         runs=len(values),
         disk=disk_rate(runner.directory),
         value=spread(values),
@@ -272,6 +284,7 @@ def main() -> None:
     parser.add_argument("--trial", action="store_true")
     parser.add_argument("--pairs", type=int, choices=range(1, 101), default=PAIRS, metavar="N")
     parser.add_argument("--minutes", type=float, default=math.inf, metavar="N")
+    parser.add_argument("--brokers", metavar="FILE")
     parser.add_argument("quorate")
     parser.add_argument("rows", nargs="*")
     arguments = parser.parse_args()
@@ -284,15 +297,19 @@ def main() -> None:
     pairs = 1 if arguments.trial else arguments.pairs
     results = load() if arguments.rows else {}
     failed = []
-    with temporary_runner(arguments.quorate, echo=True) as runner:
-        tool = describe(runner)["tool"]
-        if tool["cargo_profile"] not in ("dist", "pgo") and not arguments.trial:
-            sys.exit(f"the build has the profile `{tool['cargo_profile']}`; use --profile dist")
+    with (
+        temporary_runner(arguments.quorate, echo=True) as runner,
+        temporary_runner(arguments.brokers or arguments.quorate, echo=True) as brokers,
+    ):
+        for one in (runner, brokers):
+            profile = describe(one)["tool"]["cargo_profile"]
+            if profile not in ("dist", "pgo") and not arguments.trial:
+                sys.exit(f"{one.program} has the profile `{profile}`; use --profile dist")
 
         for table, row in chosen:
             began = time.monotonic()
             try:
-                result = measure(runner, table, row, pairs, deadline)
+                result = measure(runner, brokers, table, row, pairs, deadline)
             except CommandError as error:
                 failed.append(row.name)
                 seconds = time.monotonic() - began

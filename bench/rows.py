@@ -125,7 +125,7 @@ BROKERS = Table(
     USUAL,
     [
         Row("publish", "Publish", "pub", RATE, f"rabbitmq,{STREAM},nats:batch,nats:fsync"),
-        Row("publish-1k", "Publish 1 KiB", PUBLISH_1K, RATE, STREAM),
+        Row("publish-1k", "Publish 1 KiB", PUBLISH_1K, RATE, f"{STREAM},nats:batch"),
         Row(
             "publish-1k-memory",
             "Publish 1 KiB into /dev/shm",
@@ -135,7 +135,7 @@ BROKERS = Table(
             in_memory=True,
         ),
         Row("backlog", "Read a backlog", BACKLOG, RATE, STREAM),
-        Row("backlog-1k", "Read 1 KiB", BACKLOG_1K, RATE, STREAM),
+        Row("backlog-1k", "Read 1 KiB", BACKLOG_1K, RATE, f"{STREAM},nats"),
         Row("queue", "Work queue", "queue --messages 0", RATE, "rabbitmq,nats"),
         Row("group", "Consumer group", "group --messages 0", RATE, "nats"),
         Row("latency", "Ack at 3,000/s, median", STEADY, ACK, "nats"),

@@ -73,6 +73,26 @@ fn figures_are_printed_even_if_file_or_comparison_fails() {
     }
 }
 
+#[quorate_tests::test]
+fn brokers_run_the_named_program() {
+    let home = Home::new();
+    let with = |program: &str| {
+        let workload = ["pub", "--nodes", "1", "--rate", "100"];
+        bench(
+            &home,
+            &[&workload[..], &["--broker-program", program]].concat(),
+        )
+    };
+
+    let present = with(binary());
+    let missing = with("./no-such-program");
+
+    assert_eq!(present.code, 0, "{}", present.stderr);
+    assert_ne!(missing.code, 0, "{}", missing.stdout);
+    let said = format!("{}{}", missing.stdout, missing.stderr);
+    assert!(said.contains("cannot start the broker"), "{said}");
+}
+
 /// Runs a workload on an existing topic. Its measured time must lie within the life of the command.
 #[expect(
     clippy::disallowed_methods,

@@ -1,6 +1,7 @@
 //! The temporary cluster of `bench --nodes`.
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 use quorate_bench::{RivalSetup, Skeleton};
 
@@ -65,8 +66,12 @@ impl BenchCluster {
         })
     }
 
-    /// Starts the brokers.
-    pub(super) async fn start(&mut self) -> Result<(), Failure> {
+    /// Starts the brokers, which run `program` or else this one.
+    pub(super) async fn start(&mut self, program: Option<&Path>) -> Result<(), Failure> {
+        for broker in &mut self.brokers {
+            broker.set_program(program);
+        }
+
         local::start(&mut self.brokers).await
     }
 

@@ -135,6 +135,9 @@ pub(crate) struct Arguments {
     /// For `bench/isolated.py`: the file of the load generators' network namespace
     #[arg(long, hide = true, requires = "address")]
     load_namespace: Option<PathBuf>,
+    /// For `bench/results.py`: the `quorate` executable that the brokers run, instead of this one
+    #[arg(long, hide = true, requires = "nodes", conflicts_with = "skeleton")]
+    broker_program: Option<PathBuf>,
     /// Write the report to this file as JSON
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -291,7 +294,7 @@ impl Arguments {
             BenchCluster::prepare(nodes, &overrides, self.links, self.mtu, self.address)?;
         let settings = cluster.settings(&overrides);
         let running = async {
-            cluster.start().await?;
+            cluster.start(self.broker_program.as_deref()).await?;
             work(&settings, Some(&mut cluster)).await
         };
         let done = tokio::select! {
