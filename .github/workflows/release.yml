@@ -52,6 +52,7 @@ jobs:
     timeout-minutes: 180
     env:
       TRIPLE: ${{ matrix.target }}
+      PROFILE_NAME: ${{ endsWith(matrix.target, '-gnu') && 'pgo' || 'dist' }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -59,11 +60,11 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$TRIPLE"
-      - run: cargo xtask package binary dist --target "$TRIPLE"
-      - run: cargo xtask package wheel dist --target "$TRIPLE"
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools --target "$TRIPLE"
+      - run: cargo xtask package binary dist --target "$TRIPLE" --profile "$PROFILE_NAME"
+      - run: cargo xtask package wheel dist --target "$TRIPLE" --profile "$PROFILE_NAME"
       - if: endsWith(matrix.target, '-gnu')
-        run: cargo xtask package deb dist --target "$TRIPLE"
+        run: cargo xtask package deb dist --target "$TRIPLE" --profile "$PROFILE_NAME"
       - name: The tutorial and the wheel on Linux
         if: runner.os == 'Linux'
         run: |
@@ -107,11 +108,11 @@ jobs:
         with:
           persist-credentials: false
       - run: |
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
           sudo apt-get update -q
           sudo apt-get install -q -y buildah
       - run: |
-          cargo xtask package image dist
+          cargo xtask package image dist --profile pgo
           mv dist/quorate-*.tar "dist/quorate-${GITHUB_REF_NAME#v}-image-$MACHINE.tar"
       - uses: actions/upload-artifact@v4
         with:

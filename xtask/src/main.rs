@@ -38,9 +38,10 @@ cargo xtask generate [NAME...]
 cargo xtask lint [--except] [NAME...]
   Runs the linters of CI, and names each that fails. Without a name, all of these:
 {}
-cargo xtask package NAME [DIR] [--target TRIPLE] [--profile dev|release|dist]
+cargo xtask package NAME [DIR] [--target TRIPLE] [--profile dev|release|dist|pgo]
   Builds a package in DIR, by default target/packages:
 {}  Only binary, deb and wheel take the options. The default profile is dist, which optimises fully.
+  pgo also trains the command on this machine, and needs llvm-tools; image takes that profile too.
   TRIPLE is x86_64- or aarch64- with unknown-linux-gnu (glibc 2.28), unknown-linux-musl, or on a Mac
   apple-darwin. For Linux, pip installs Zig and auditwheel in target/package-tools.
 

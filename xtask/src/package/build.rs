@@ -13,6 +13,15 @@ use crate::task::Result;
 
 pub(super) const LIBRARY: &str = "quorate-ffi";
 pub(super) const COMMAND: &str = "quorate-cli";
+/// The profile of `packaging/build-pgo`.
+pub(super) const GUIDED: &str = "pgo";
+
+/// What goes into a package.
+pub(super) struct Programs {
+    /// The directory with the shared and the static library.
+    pub(super) libraries: PathBuf,
+    pub(super) command: PathBuf,
+}
 
 pub(super) struct Build {
     /// Without one, the build is for this machine, with its own compiler and C library.
@@ -39,6 +48,22 @@ pub(super) fn tools(name: &str, requirements: &str) -> Result<PathBuf> {
     Ok(environment.join("bin"))
 }
 
+fn run_cargo(cargo: &mut Command) -> Result {
+    // Settings of the user must not send the results elsewhere.
+    cargo.env("CARGO_TARGET_DIR", task::target_dir());
+    task::run(cargo.env_remove("CARGO_BUILD_TARGET"))
+}
+
+/// Runs `packaging/build-pgo` with what `customize` adds to it, and returns the built command.
+pub(super) fn guided_command(customize: impl FnOnce(&mut Command)) -> Result<PathBuf> {
+    let directory = task::empty_directory("pgo")?;
+    let mut script = task::command(task::root().join("packaging/build-pgo"), "");
+    customize(script.arg(&directory));
+
+    run_cargo(&mut script)?;
+    Ok(directory.join("quorate"))
+}
+
 impl Build {
     pub(super) fn prepare(target: Option<Target>, profile: &'static str) -> Result<Self> {
         let linux_tools = match target.map(|target| target.system) {
@@ -60,9 +85,35 @@ impl Build {
         })
     }
 
+    /// Compiles the library and the command.
+    pub(super) fn programs(&self) -> Result<Programs> {
+        let (Some(target), GUIDED) = (self.target, self.profile) else {
+            let libraries = self.compile(&[LIBRARY, COMMAND])?;
+            let command = libraries.join("quorate");
+            return Ok(Programs { libraries, command });
+        };
+
+        let cargo = self.cross(target)?;
+        let variables = cargo.get_envs();
+        let command = guided_command(|script| {
+            script.arg(cargo.get_program()).args(cargo.get_args());
+            // `zigbuild` turns this off, which changes the symbols by which the profile is read.
+            script.args(["--config", "target-applies-to-host=true"]);
+            script.envs(variables.filter_map(|(name, value)| Some((name, value?))));
+        })?;
+        task::run(task::command("strip", "").arg(&command))?;
+
+        let libraries = self.compile(&[LIBRARY])?;
+        Ok(Programs { libraries, command })
+    }
+
     /// Returns the directory of the results.
     pub(super) fn compile(&self, packages: &[&str]) -> Result<PathBuf> {
-        let profile = self.profile;
+        // The training runs no program of the C library, so all its code would count as cold.
+        let profile = match self.profile {
+            GUIDED => "dist",
+            profile => profile,
+        };
         let mut directory = task::target_dir();
         let mut cargo = task::command("cargo", "build");
         if let Some(target) = self.target {
@@ -76,9 +127,7 @@ impl Build {
         }
         cargo.args(["--locked", "--profile", profile]);
         cargo.args(packages.iter().flat_map(|package| ["-p", package]));
-        // Settings of the user must not send the results elsewhere.
-        cargo.env("CARGO_TARGET_DIR", task::target_dir());
-        task::run(cargo.env_remove("CARGO_BUILD_TARGET"))?;
+        run_cargo(&mut cargo)?;
         Ok(directory.join(if profile == "dev" { "debug" } else { profile }))
     }
 

@@ -3,10 +3,10 @@
 mod build;
 mod target;
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
-use self::build::{Build, COMMAND, LIBRARY};
+use self::build::{Build, COMMAND, GUIDED, LIBRARY, Programs};
 use self::target::{System, Target};
 use crate::task;
 use crate::task::{Result, Task};
@@ -27,7 +27,7 @@ pub(crate) const PACKAGES: &[Task<Action>] = &[
     Task {
         name: "image",
         about: "a container image, as an OCI archive; needs buildah",
-        action: |request| without_options("packaging/build-image", request),
+        action: image,
     },
     Task {
         name: "wheel",
@@ -55,6 +55,7 @@ pub(crate) struct Request {
 }
 
 const DEFAULT_PROFILE: &str = "dist";
+const PROFILES: [&str; 4] = ["dev", "release", DEFAULT_PROFILE, GUIDED];
 
 impl Request {
     fn parse(mut arguments: &[&str]) -> Result<Self> {
@@ -67,8 +68,8 @@ impl Request {
                     rest
                 }
                 ["--profile", name, rest @ ..] => {
-                    let known = ["dev", "release", "dist"].into_iter().find(|x| x == name);
-                    profile = known.ok_or("--profile must be dev, release or dist")?;
+                    let known = PROFILES.into_iter().find(|x| x == name);
+                    profile = known.ok_or("--profile must be dev, release, dist or pgo")?;
                     rest
                 }
                 [directory, rest @ ..] if out.is_none() && !directory.starts_with('-') => {
@@ -81,6 +82,10 @@ impl Request {
                 }
             };
         }
+
+        if profile == GUIDED {
+            target = Some(Target::for_training(target, Target::host()?)?);
+        }
         Ok(Self {
             out: out.unwrap_or_else(|| task::target_dir().join("packages")),
             target,
@@ -90,7 +95,10 @@ impl Request {
 
     fn refuse_options(&self) -> Result {
         if self.target.is_some() || self.profile != DEFAULT_PROFILE {
-            return Err("only binary, deb and wheel take --target and --profile".into());
+            return Err(
+                "only binary, deb and wheel take --target and --profile; image takes --profile pgo"
+                    .into(),
+            );
         }
         Ok(())
     }
@@ -122,11 +130,23 @@ fn without_options(path: &str, request: &Request) -> Result {
     task::run(script(path, "").arg(&request.out))
 }
 
+fn image(request: &Request) -> Result {
+    if request.profile != GUIDED {
+        return without_options("packaging/build-image", request);
+    }
+
+    let flags = env::var("RUSTFLAGS").unwrap_or_default();
+    let command = build::guided_command(|script| {
+        script.env("RUSTFLAGS", format!("{flags} -Ctarget-feature=+crt-static"));
+    })?;
+    task::run(script("packaging/build-image", "").args([&request.out, &command]))
+}
+
 fn binary(request: &Request) -> Result {
     let target = request.target.map_or_else(Target::host, Ok)?;
     let build = Build::prepare(Some(target), request.profile)?;
     // With the library, so that the wheel of this target needs no further build.
-    let command = build.compile(&[LIBRARY, COMMAND])?.join("quorate");
+    let command = build.programs()?.command;
     if target.system == System::Musl {
         let headers = task::output(task::command("readelf", "--program-headers").arg(&command))?;
         if headers.contains("INTERP") {
@@ -160,9 +180,9 @@ fn deb(request: &Request) -> Result {
         );
     }
     let build = Build::prepare(request.target, request.profile)?;
-    let built = build.compile(&[LIBRARY, COMMAND])?;
+    let command = build.programs()?.command;
     // Built with the command, the library has features and symbols that C programs do not need.
-    build.compile(&[LIBRARY])?;
+    let libraries = build.compile(&[LIBRARY])?;
     let multiarch = match request.target {
         Some(target) => format!("{}-linux-gnu", target.machine),
         None => task::output(&mut task::command("cc", "-dumpmachine"))?,
@@ -170,26 +190,25 @@ fn deb(request: &Request) -> Result {
     let tree = task::empty_directory(&format!("deb-{}", multiarch.trim()))?;
     let prefix = format!("--prefix /usr --libdir /usr/lib/{multiarch} --from");
     let mut install = script("ffi/install.sh", &prefix);
-    task::run(install.arg(&built).arg("--destdir").arg(&tree))?;
+    task::run(install.arg(&libraries).arg("--destdir").arg(&tree))?;
     let mut pack = script("packaging/build-deb", "");
-    pack.args([&request.out, &built.join("quorate"), &tree]);
+    pack.args([&request.out, &command, &tree]);
     task::run(pack.envs(build.zig()?.map(|zig| ("QUORATE_ZIG_DIR", zig))))
 }
 
 fn wheel(request: &Request) -> Result {
-    let mut pack = script("python/build.sh", "--profile");
-    pack.args([request.profile, "--out"]);
+    let mut pack = script("python/build.sh", "--out");
     let Some(target) = request.target else {
-        return task::run(pack.arg(&request.out));
+        return task::run(pack.arg(&request.out).args(["--profile", request.profile]));
     };
     let build = Build::prepare(Some(target), request.profile)?;
-    let built = build.compile(&[LIBRARY, COMMAND])?;
+    let Programs { libraries, command } = build.programs()?;
     let work = task::empty_directory(&format!("wheel-{target}"))?;
     let notices = work.join("notices");
     fs::write(&notices, build.notices(&[LIBRARY, COMMAND])?)?;
     pack.arg(&work).arg("--notices").arg(notices);
-    pack.arg("--library").arg(built.join(target.library()));
-    pack.arg("--command").arg(built.join("quorate"));
+    pack.arg("--library").arg(libraries.join(target.library()));
+    pack.arg("--command").arg(command);
     let wheel = PathBuf::from(task::output(&mut pack)?.trim_end());
     build.audit(&wheel)?;
     request.deliver(&wheel)
@@ -225,7 +244,12 @@ mod tests {
         for (name, arguments, reason) in [
             ("wheel", "a b", "cannot use `b`"),
             ("wheel", "--target", "cannot use `--target`"),
-            ("wheel", "--profile fast", "dev, release or dist"),
+            ("wheel", "--profile fast", "dev, release, dist or pgo"),
+            (
+                "binary",
+                "--profile pgo --target aarch64-apple-darwin",
+                "--profile dist",
+            ),
             ("wheel", "--target x86_64-pc-windows-msvc", "aarch64-apple"),
             ("deb", "--target x86_64-unknown-linux-musl", "-linux-gnu"),
             ("image", "--profile dev", "only binary, deb and wheel"),

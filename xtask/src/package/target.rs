@@ -40,6 +40,19 @@ impl Target {
         Self::parse(task::output(&mut task::command("rustc", "--print host-tuple"))?.trim())
     }
 
+    /// The target of a profile-guided build on `host`, which must run the instrumented command.
+    pub(super) fn for_training(wanted: Option<Self>, host: Self) -> Result<Self> {
+        let target = wanted.unwrap_or(host);
+        if target != host || host.system != System::Glibc {
+            return Err(format!(
+                "--profile pgo builds only for this machine, on Linux with glibc; \
+                 use --profile dist for {target}"
+            )
+            .into());
+        }
+        Ok(target)
+    }
+
     /// The name of the shared library.
     pub(super) fn library(self) -> &'static str {
         match self.system {
@@ -77,6 +90,20 @@ impl fmt::Display for Target {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn training_needs_the_target_to_be_the_glibc_host() {
+        let glibc = Target::parse("x86_64-unknown-linux-gnu").unwrap();
+        assert_eq!(Target::for_training(None, glibc).unwrap(), glibc);
+        assert_eq!(Target::for_training(Some(glibc), glibc).unwrap(), glibc);
+
+        for other in Target::all().filter(|target| *target != glibc) {
+            assert!(Target::for_training(Some(other), glibc).is_err(), "{other}");
+        }
+        for host in Target::all().filter(|target| target.system != System::Glibc) {
+            assert!(Target::for_training(None, host).is_err(), "{host}");
+        }
+    }
 
     #[test]
     fn tag_beyond_the_promised_system_does_not_fit() {
