@@ -1,6 +1,7 @@
 """Measures this machine, and rewrites the performance page and the figures of the README.
 
-Usage: python3 bench/results.py [--trial] [--pairs N] [--minutes N] [--brokers FILE] QUORATE [ROW]...
+Usage: python3 bench/results.py [--trial] [--pairs N] [--minutes N] [--brokers FILE]
+                                QUORATE [ROW]...
        python3 bench/results.py --pages
 
 QUORATE is a build of the profile `dist` or `pgo` with the feature `rivals`, and has libquorate.so
