@@ -44,8 +44,12 @@ def advantage(row: Row, other: Other) -> list[float]:
     return [median, low, high] if row.metric.more_is_better else [1 / median, 1 / high, 1 / low]
 
 
+def mode(name: str) -> str:
+    return f"{RIVALS[name].mode} {'with' if RIVALS[name].flushes else 'without'} fsync".lstrip()
+
+
 def rival(name: str) -> str:
-    return f"{RIVALS[name].title} {'with' if RIVALS[name].flushes else 'without'} fsync"
+    return f"{RIVALS[name].product} {mode(name)}"
 
 
 def origin(result: Result) -> str:
@@ -64,9 +68,13 @@ def setup(results: Results) -> str:
     return text
 
 
+def bold_if(is_best: bool, text: str) -> str:
+    return f"**{text}**" if is_best else text
+
+
 def cell(text: str, figures: CpuTime, is_best: bool) -> str:
     cpu = f", {show(figures['cpu_us'], own=False)} µs of CPU time" if "cpu_us" in figures else ""
-    return (f"**{text}**" if is_best else text) + cpu
+    return bold_if(is_best, text) + cpu
 
 
 def lines(row: Row, result: Result) -> list[str]:
@@ -149,13 +157,9 @@ def plot(results: Results) -> str:
 HEADLINES = {
     "publish": "Publish 128 B",
     "publish-1k": "Publish 1 KiB",
-    "backlog": "Read 128 B",
     "backlog-1k": "Read 1 KiB",
     "queue": "Work queue",
     "one-in-flight": "Ack with one message in flight, median",
-    "latency": "Ack at 3,000 messages/s, median",
-    "latency-p99": "Ack at 3,000 messages/s, p99",
-    "failover": "Pause after `kill -9` of the leader",
 }
 
 
@@ -185,36 +189,46 @@ def winner(row: Row, others: dict[str, Other]) -> str | None:
     return best if is_clear else None
 
 
-def headline(row: Row, result: Result, rivals: list[str]) -> str:
+def fastest_mode(row: Row, others: dict[str, Other], product: str) -> str:
+    """The cell of another broker in the README: its best median, and the mode that had it."""
+    values = {
+        name: value
+        for name, other in others.items()
+        if RIVALS[name].product == product and (value := other["value"])
+    }
+    if not values:
+        return "not measured"
+
+    best = max if row.metric.more_is_better else min
+    name = best(values, key=lambda name: values[name])
+    shown = bold_if(winner(row, others) == name, show(values[name], row.metric, own=False))
+    return f"{shown} ({mode(name)})"
+
+
+def headline(row: Row, result: Result, products: list[str]) -> str:
     """A line of the README's table."""
     others = current_rivals(result)
-    shown = {
-        name: show(value, row.metric, own=False)
-        for name, other in others.items()
-        if (value := other["value"])
-    }
-    shown["quorate"] = show(result["value"][0], row.metric)
-    if best := winner(row, others):
-        shown[best] = f"**{shown[best]}**"
-
-    cells = [shown.get(name, "") for name in ["quorate", *rivals]]
+    own = bold_if(winner(row, others) == "quorate", show(result["value"][0], row.metric))
+    cells = [own, *(fastest_mode(row, others, product) for product in products)]
     return f"| {HEADLINES[row.name]} ({row.metric.unit}) | {' | '.join(cells)} |"
 
 
 def headlines(results: Results) -> str:
     """The table of the README."""
     rows = [(row, result) for row, result in measured(BROKERS, results) if row.name in HEADLINES]
-    versions: dict[str, set[str]] = {name: set() for name in RIVALS}
+    versions: dict[str, set[str]] = {}
     for _, result in rows:
         for name, other in current_rivals(result).items():
-            versions[name].add(version_of(other))
+            versions.setdefault(RIVALS[name].product, set()).add(version_of(other))
 
-    rivals = [name for name in RIVALS if versions[name]]
-    titles = [f"{rival(name)} ({', '.join(sorted(versions[name]))})" for name in rivals]
+    titles = [
+        f"{product} {', '.join(sorted(numbers))}, fastest mode measured"
+        for product, numbers in versions.items()
+    ]
     text = [
-        f"| {' | '.join(['workload', 'Quorate with fsync', *titles])} |",
-        "|---|---:|" + "---:|" * len(rivals),
-        *(headline(row, result, rivals) for row, result in rows),
+        f"| {' | '.join(['workload', 'Quorate, with fsync', *titles])} |",
+        "|---|" + "---|" * (1 + len(titles)),
+        *(headline(row, result, list(versions)) for row, result in rows),
     ]
     # Without the empty lines, the comments around the table would become part of it.
     return "\n" + "\n".join(text) + "\n\n"

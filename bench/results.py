@@ -110,10 +110,9 @@ def against_rivals(report: Json, metric: Metric) -> dict[str, Other]:
     for rival in report.get("rivals") or []:
         name = rival["name"]
         values, ratios = rival_runs(report, rival, metric)
-        product = RIVALS[name].title.split()[0]
         number = re.findall(r"\d+\.\d+\.\d+", rival["version"])[0]
         others[name] = Other(
-            version=f"{product} {number}",
+            version=f"{RIVALS[name].product} {number}",
             value=spread(values)[0],
             ratio=spread(ratios),
         )

@@ -27,18 +27,19 @@ RATE_WITHOUT_IDS = Metric("ids.plain_msgs_per_s", "messages/s", more_is_better=T
 class Rival:
     """A value of `--against`, and whether its acks follow an fsync."""
 
-    title: str
+    product: str
+    mode: str
     flushes: bool
     current: tuple[int, int]
     """The oldest version, major and minor, against which the README shows a result."""
 
 
 RIVALS = {
-    "rabbitmq": Rival("RabbitMQ quorum queue", True, (4, 2)),
-    "rabbitmq:stream": Rival("RabbitMQ stream", False, (4, 2)),
-    "nats": Rival("NATS", False, (2, 15)),
-    "nats:batch": Rival("NATS batches", False, (2, 15)),
-    "nats:fsync": Rival("NATS", True, (2, 15)),
+    "rabbitmq": Rival("RabbitMQ", "quorum queue", True, (4, 2)),
+    "rabbitmq:stream": Rival("RabbitMQ", "stream", False, (4, 2)),
+    "nats": Rival("NATS", "", False, (2, 15)),
+    "nats:batch": Rival("NATS", "batches", False, (2, 15)),
+    "nats:fsync": Rival("NATS", "", True, (2, 15)),
 }
 
 
