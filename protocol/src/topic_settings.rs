@@ -249,7 +249,7 @@ quorate topic set orders --retention-time 30d
 
 Each setting is also a [client option](client-options.md), which applies to the topics that the client
 creates. A number without a unit is in bytes, or in milliseconds if the name ends in `_ms`.
-[Manage topics](../operations/topics.md) describes the effects of a change.
+[Manage topics](../operations/manage-topics.md) describes the effects of a change.
 
 | setting | value | default | can be changed | meaning |
 |---|---|---|---|---|
