@@ -1,5 +1,5 @@
 # Builds the C library for a project that uses FetchContent or add_subdirectory, and defines the targets
-# quorate::quorate and quorate::static. docs/reference/c-library.md has an example.
+# quorate::quorate and quorate::static. docs/clients/c.md has an example.
 cmake_minimum_required(VERSION 3.14...3.25)
 project(quorate LANGUAGES C)
 

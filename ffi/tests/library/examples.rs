@@ -1,7 +1,7 @@
 //! Runs the examples against a real broker and checks their output.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use crate::broker::TestBroker;
@@ -37,7 +37,7 @@ fn subscribe_prints_published_messages() {
 }
 
 /// Runs a program with this input and returns its output, stderr first.
-fn feed(broker: &TestBroker, program: &std::path::Path, topic: &str, input: &str) -> String {
+fn feed(broker: &TestBroker, program: &Path, topic: &str, input: &str) -> String {
     let mut command = broker.command(program);
     command.arg(topic).stdin(Stdio::piped());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -121,9 +121,19 @@ fn cost_prints_its_measurement() {
     );
 }
 
+/// The manual's page on C. The tree of an older release has it among the guides.
+fn manual() -> PathBuf {
+    let page = program_file("docs/clients/c.md");
+    if page.exists() {
+        page
+    } else {
+        program_file("docs/guides").join("c.md")
+    }
+}
+
 /// Builds the first C program of a page.
-fn first_program(page: &str, dir: &tempfile::TempDir) -> PathBuf {
-    let text = std::fs::read_to_string(program_file(page)).unwrap();
+fn first_program(page: &Path, dir: &tempfile::TempDir) -> PathBuf {
+    let text = std::fs::read_to_string(page).unwrap();
     let (_, program) = text.split_once("```c\n").unwrap();
     let (program, _) = program.split_once("```").unwrap();
     let file = dir.path().join("first.c");
@@ -134,14 +144,15 @@ fn first_program(page: &str, dir: &tempfile::TempDir) -> PathBuf {
 #[quorate_tests::test]
 fn first_program_of_the_manual_runs() {
     let (broker, dir) = (TestBroker::new(), support::scratch());
-    let program = first_program("docs/guides/c.md", &dir);
+    let program = first_program(&manual(), &dir);
     assert_eq!(run(&mut broker.command(&program)), "orders/0@0\n");
 }
 
 #[quorate_tests::test]
 fn program_of_the_readme_publishes() {
     let (broker, dir) = (TestBroker::new(), support::scratch());
-    run(&mut broker.command(&first_program("README.md", &dir)));
+    let program = first_program(&program_file("README.md"), &dir);
+    run(&mut broker.command(&program));
     let printed = run(broker.command(&example("subscribe.c", &dir)).arg("orders"));
     assert_eq!(printed, "orders/0@0 hello\n");
 }
@@ -149,13 +160,18 @@ fn program_of_the_readme_publishes() {
 #[quorate_tests::test]
 fn fragments_of_the_manual_compile() {
     let dir = support::scratch();
-    let manual = std::fs::read_to_string(program_file("docs/guides/c.md")).unwrap();
+    let manual = std::fs::read_to_string(manual()).unwrap();
     let blocks = manual.split("```c\n").skip(2);
     let code: String = blocks
         .map(|rest| rest.split_once("```").unwrap().0)
         .collect();
     let program = format!(
-        "#include <quorate.h>\nint bill(const quorate_record_t *record);\n\
+        "#include <poll.h>\n#include <quorate.h>\n\
+         extern quorate_message_t placed, paid;\n\
+         extern quorate_consumer_t *consumer;\n\
+         int bill(const quorate_record_t *record);\n\
+         void load_state(const char *topic, uint32_t partition);\n\
+         void store(const quorate_record_t *record, const char *position);\n\
          int fragments(quorate_client_t *client, quorate_message_t message) {{\n{code}return 0;\n}}\n"
     );
     let file = dir.path().join("fragments.c");

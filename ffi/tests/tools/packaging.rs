@@ -308,7 +308,7 @@ fn cmake_builds_the_library_with_fetch_content() {
     }
     support::library();
     let (broker, dir) = (TestBroker::new(), support::scratch());
-    let reference = read(support::workspace().join("docs/reference/c-library.md"));
+    let reference = read(support::workspace().join("docs/clients/c.md"));
     let (_, lines) = reference.split_once("```cmake\n").unwrap();
     let (lines, _) = lines.split_once("```").unwrap();
     let project = format!(
