@@ -56,7 +56,7 @@ def test_numbers_are_published_and_read(topic: str) -> None:
     assert _follow(signal.SIGINT, 150, "subscribe.py", topic) == (stored, 130)
 
 
-@pytest.mark.parametrize("page", ["docs/guides/python.md", "python/README.md"])
+@pytest.mark.parametrize("page", ["docs/clients/python.md", "python/README.md"])
 def test_first_program_of_the_manual_runs(cluster: Cluster, page: str) -> None:
     text = (_EXAMPLES.parents[1] / page).read_text()
     program = text.split("```python\n")[1].split("```")[0]
@@ -68,7 +68,7 @@ def test_first_program_of_the_manual_runs(cluster: Cluster, page: str) -> None:
 
 
 def test_fixture_of_the_manual_runs(tmp_path: Path) -> None:
-    text = (_EXAMPLES.parents[1] / "docs/guides/python.md").read_text()
+    text = (_EXAMPLES.parents[1] / "docs/clients/python.md").read_text()
     (tests,) = (part for part in text.split("```python\n") if "@pytest.fixture" in part)
     file = tmp_path / "test_orders.py"
     file.write_text(tests.split("```")[0])
