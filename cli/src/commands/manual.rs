@@ -14,7 +14,7 @@ const INTRODUCTION: &str = "# Commands
 <!-- Generated: cargo xtask generate commands -->
 
 Every command and option of `quorate`. `quorate COMMAND --help` prints the same, and the Debian package has it as man pages, such
-as `man quorate-topic-create`. [Exit codes](../operations/logs.md) are the same for all commands.
+as `man quorate-topic-create`. [Exit codes](../operations/monitoring/README.md#exit-codes) are the same for all commands.
 
 Of the options under `quorate`, every command takes `--json`, `--quiet`, `--verbose` and `--set`, and commands that connect to a cluster
 take the others. They may stand before or after the command, and are not repeated below.
