@@ -20,7 +20,8 @@ from rows import (
 )
 
 ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs/reference/performance.md"
+PAGE = ROOT / "docs/performance.md"
+PLOT = ROOT / "docs/images/performance.svg"
 RATIO = Metric("ratio", "", more_is_better=True)
 Results = dict[str, Result]
 
@@ -247,5 +248,5 @@ def write(results: Results) -> None:
     replace(PAGE, "setup", setup(results))
     for table in TABLES:
         replace(PAGE, table.name, table_text(table, results))
-    PAGE.with_suffix(".svg").write_text(plot(results))
+    PLOT.write_text(plot(results))
     replace(ROOT / "README.md", "headlines", headlines(results))
