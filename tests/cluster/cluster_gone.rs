@@ -1,4 +1,4 @@
-//! Types the page "The cluster is gone: what now" line by line, from a backup and from one
+//! Types the manual's section "Rebuild a lost cluster" line by line, from a backup and from one
 //! surviving disk.
 //!
 //! Each host of the page is a directory, which is put in front of its paths, and a port of the
@@ -14,7 +14,7 @@ use tokio::process::Child;
 
 use crate::operator::Operator;
 
-const PAGE: &str = include_str!("../../docs/operations/cluster-gone.md");
+const PAGE: &str = include_str!("../../docs/operations/recover.md");
 
 /// The hosts of the page.
 pub(crate) struct Site {
@@ -173,11 +173,13 @@ pub(crate) async fn type_sections(site: &mut Site, sections: impl Iterator<Item 
 }
 
 async fn type_page_without(section: &str) {
-    assert!(PAGE.contains(&format!("\n## {section}\n")));
+    let (_, rest) = PAGE.split_once("\n## Rebuild a lost cluster\n").unwrap();
+    let (steps, _) = rest.split_once("\n## ").unwrap();
+    assert!(steps.contains(&format!("\n### {section}\n")));
     let mut site = Site::of(["old1", "old2", "old3", "new1", "new2", "new3", "app"]);
     site.lose_cluster().await;
-    let sections = PAGE
-        .split("\n## ")
+    let sections = steps
+        .split("\n### ")
         .filter(|text| !text.starts_with(section));
     let last = type_sections(&mut site, sections).await;
     assert_eq!(last, "second\n");
