@@ -156,9 +156,6 @@ class Cluster:
         status: Json = json.loads(printed)
         return status
 
-    def wait_until_ok(self) -> None:
-        wait_for("a healthy cluster", lambda: self.status()["health"] == "ok")
-
 
 @contextmanager
 def temporary_runner(
