@@ -55,7 +55,12 @@ if [ -n "$other_tree" ]; then
   compiled=$work/other/build
 fi
 
-cp "$compiled"/*.js "${other_tree:-..}/docs/guides/javascript.md" "$work"
+# The tests run an example of this page, which an older release has under another name.
+docs=${other_tree:-..}/docs
+page=$docs/clients/node.md
+[ -f "$page" ] || page=$docs/clients/node.md
+
+cp "$compiled"/*.js "$page" "$work"
 cd "$work"
 echo '{"type":"module"}' >package.json
 npm install --silent --offline ./quorate-*.tgz

@@ -1189,7 +1189,7 @@ test('gateway of 0.6 is joined without a name', async (t) => {
 });
 
 test('first example of the guide runs and exits', async () => {
-  const guide = readFileSync(new URL('javascript.md', import.meta.url), 'utf8');
+  const guide = readFileSync(new URL('node.md', import.meta.url), 'utf8');
   const [, example = '', output] = /```js\n(.*?)```.*?node orders\.mjs'\n(.*?)```/s.exec(guide) ?? [];
   const file = new URL('orders.mjs', import.meta.url);
   writeFileSync(file, example);

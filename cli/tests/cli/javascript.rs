@@ -1,4 +1,4 @@
-//! Runs the example of docs/reference/javascript.md with Node against a real gateway.
+//! Runs the example of docs/clients/node.md with Node against a real gateway.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

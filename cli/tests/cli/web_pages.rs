@@ -33,8 +33,8 @@ fn gateway(ready: &Value) -> SocketAddr {
 }
 
 fn code_of_the_manual() -> String {
-    let page = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/javascript.md"));
-    let (_, section) = page.split_once("## Web pages").unwrap();
+    let page = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/clients/node.md"));
+    let (_, section) = page.split_once("### In a web page").unwrap();
     let (_, code) = section.split_once("```js\n").unwrap();
     code.split_once("```").unwrap().0.to_owned()
 }
