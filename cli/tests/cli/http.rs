@@ -21,7 +21,7 @@ const END: &str = "--- end of output ---";
 const PAGES: [&str; 3] = [
     "docs/guides/http.md",
     "docs/reference/http.md",
-    "docs/reference/websocket.md",
+    "docs/clients/websocket.md",
 ];
 
 fn document(page: &str) -> PathBuf {
