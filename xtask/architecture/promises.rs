@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::source;
 
-const PROMISES: &str = "docs/reference/guarantees.md";
+const PROMISES: &str = "docs/reference/exact-guarantees.md";
 const TESTS: &str = "docs/internals/tests-of-guarantees.md";
 
 /// The promises whose rows say that they have no test.
