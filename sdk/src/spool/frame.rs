@@ -1,4 +1,4 @@
-//! The frames in a spool's files: a header and a record batch. `docs/internals/spool.md` has the
+//! The frames in a spool's files: a header and a record batch. `docs/internals/formats.md` has the
 //! layout.
 //!
 //! The checksum of a header includes where the frame is, so a frame inside the value of a message
