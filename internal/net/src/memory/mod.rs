@@ -2,7 +2,7 @@
 //!
 //! Whatever grows with traffic takes a [`MemoryPermit`] before it allocates, and keeps it for as
 //! long as the buffer. `purpose` divides the account, `pool` shares one part between clients, and
-//! `party` limits the slow ones. `docs/internals/memory.md` lists the users.
+//! `party` limits the slow ones. `docs/internals/overload.md` lists the users.
 //!
 //! A task must not wait for memory of a purpose while it holds some of the same purpose that only
 //! its own progress would free.
