@@ -17,12 +17,8 @@ use crate::process::{CommandOutput, Home, JsonProcess, binary};
 /// Separates the outputs of the script's commands.
 const END: &str = "--- end of output ---";
 
-/// Their examples run in this order in one shell, because they use what the guide has defined.
-const PAGES: [&str; 3] = [
-    "docs/guides/http.md",
-    "docs/reference/http.md",
-    "docs/clients/websocket.md",
-];
+/// Their examples run in this order in one shell, because they use what the first has defined.
+const PAGES: [&str; 2] = ["docs/clients/http.md", "docs/clients/websocket.md"];
 
 fn document(page: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)
