@@ -58,7 +58,7 @@ fi
 # The tests run an example of this page, which an older release has under another name.
 docs=${other_tree:-..}/docs
 page=$docs/clients/node.md
-[ -f "$page" ] || page=$docs/clients/node.md
+[ -f "$page" ] || page=$docs/guides/javascript.md
 
 cp "$compiled"/*.js "$page" "$work"
 cd "$work"
