@@ -1,4 +1,4 @@
-//! Spools with a complete broker: one test for each failure in docs/reference/spool.md.
+//! Spools with a complete broker: one test for each failure in docs/guides/spool.md.
 
 mod addresses;
 mod cluster;
