@@ -32,7 +32,7 @@ from quorate.testing import FakeRecord
 from quorate.testing.blocking import Cluster
 
 _ROOT = Path(__file__).parents[2]
-_GUIDE = (_ROOT / "docs/guides/opentelemetry.md").read_text()
+_GUIDE = (_ROOT / "docs/guides/telemetry.md").read_text()
 _OWN = f"00-{5:032x}-{6:016x}-01"
 
 _exporter = InMemorySpanExporter()
