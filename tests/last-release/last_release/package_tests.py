@@ -17,6 +17,7 @@ RELEASED_FOR_PYTHON = (
     "python/examples",
     "python/requirements-test.txt",
     "python/README.md",
+    "docs/guides/opentelemetry.md",
     "docs/guides/python.md",
     "docs/guides/recipes.md",
 )
