@@ -170,8 +170,8 @@ impl Message {
     /// Members compare the time with their own clocks. Until then, later messages of the same key
     /// wait in a group with the order `key`.
     ///
-    /// A producer refuses the message unless it is due at least 1 s before the topic's retention
-    /// time would remove it. A spool does not check that.
+    /// A producer refuses the message if its delay is longer than the topic's retention time. A
+    /// spool does not check that.
     #[must_use]
     pub fn deliver_at(self, time: SystemTime) -> Self {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
