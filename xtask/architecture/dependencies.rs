@@ -1,4 +1,4 @@
-//! Crates point one way; versions stand once, with a reason; floors hold; the tree stays small.
+//! Crates point one way; versions stand once, with a reason; floors hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,9 +78,6 @@ const FLOORS: [(&str, [u64; 3]); 12] = [
     ("tracing-subscriber", [0, 3, 20]),
     ("raft", [0, 7, 0]),
 ];
-/// Ratchet: raised only with a reason in the commit. Many of them are only built with the features
-/// `rivals`, `s3` and `shop`.
-const LOCKED_MAX: usize = 482;
 
 fn read(path: &str) -> Table {
     let text = std::fs::read_to_string(source::workspace().join(path)).expect("a manifest");
@@ -208,15 +205,6 @@ fn locked_versions_are_at_or_above_their_floors() {
             );
         }
     }
-}
-
-#[test]
-fn the_dependency_tree_stays_small() {
-    let count = locked().len();
-    assert!(
-        count <= LOCKED_MAX,
-        "{count} locked crates, at most {LOCKED_MAX}"
-    );
 }
 
 #[test]

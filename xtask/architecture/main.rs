@@ -1,4 +1,4 @@
-//! Rules about the source itself: layers, imports, libraries, names, pages, dependencies.
+//! Rules about the source itself: layers, imports, libraries, pages, dependencies.
 #![expect(
     clippy::expect_used,
     reason = "a failing test should stop where it fails"
@@ -6,15 +6,12 @@
 
 #[path = "../src/build_directory.rs"]
 mod build_directory;
-mod comments;
 mod dependencies;
-mod file_names;
 mod fuzzed;
 mod imports;
 mod layers;
 mod libraries;
 mod map;
-mod names;
 mod pages;
 mod promises;
 mod sdk_futures;

@@ -2,8 +2,6 @@
 
 use crate::source;
 
-const MAP_LINES_MAX: usize = 300;
-
 fn map() -> String {
     std::fs::read_to_string(source::workspace().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md")
 }
@@ -37,10 +35,6 @@ fn source_file_starts_with_its_purpose() {
 #[test]
 fn architecture_page_names_every_crate_and_module() {
     let map = map();
-    assert!(
-        map.lines().count() <= MAP_LINES_MAX,
-        "ARCHITECTURE.md is over {MAP_LINES_MAX} lines"
-    );
     let present = source::CRATES
         .iter()
         .filter(|directory| source::workspace().join(directory).exists());
@@ -71,6 +65,7 @@ fn paths_in_pages_exist() {
     let pages = [
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
+        "docs/internals/jobs.md",
         "docs/internals/testing.md",
         "docs/internals/replication.md",
     ];

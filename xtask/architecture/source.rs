@@ -103,35 +103,20 @@ pub(crate) fn files(directory: &str) -> Vec<Source> {
 /// All files of a kind in the whole workspace, tests too, but not what was built or comes from
 /// others.
 pub(crate) fn everywhere(extension: &str) -> Vec<Source> {
-    own_files(&|path| has_extension(path, extension))
-}
-
-/// The files whose first line names `sh` or `bash`.
-pub(crate) fn shell_scripts() -> Vec<Source> {
-    own_files(&|path| {
-        let may_be_script = path.extension().is_none_or(|extension| extension == "sh");
-        may_be_script && path.is_file() && {
-            let bytes = std::fs::read(path).expect("a readable file");
-            let first_line = bytes.split(|byte| *byte == b'\n').next();
-            first_line.is_some_and(|line| line.starts_with(b"#!") && line.ends_with(b"sh"))
-        }
-    })
+    let mut found = Vec::new();
+    let without = ["vendor", "node_modules", ".git"];
+    collect(
+        &workspace(),
+        &|path| has_extension(path, extension),
+        &without,
+        &mut found,
+    );
+    sources(found)
 }
 
 fn has_extension(path: &Path, wanted: &str) -> bool {
     path.extension()
         .is_some_and(|extension| extension == wanted)
-}
-
-fn own_files(wanted: &dyn Fn(&Path) -> bool) -> Vec<Source> {
-    let mut found = Vec::new();
-    collect(
-        &workspace(),
-        wanted,
-        &["vendor", "node_modules", ".git"],
-        &mut found,
-    );
-    sources(found)
 }
 
 fn sources(mut found: Vec<PathBuf>) -> Vec<Source> {
