@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_broker::{InitMode, membership_file};
 use quorate_protocol::{ClusterChangeKind, ClusterChanged, ErrorCode, Op};
-use quorate_tests::{FlushGate, eventually};
+use quorate_tests::{DiskGate, eventually};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::cluster::{change, is_whole};
@@ -81,14 +81,14 @@ async fn slow_start_of_a_founder_does_not_end_a_later_member() {
     runs.into_iter().for_each(BrokerRun::kill);
 
     // Until it has opened its metadata, the founder knows only the brokers that it began with.
-    let gate = Arc::new(FlushGate::of_metadata());
-    brokers.set_flush_gate(1, &gate);
-    let held = gate.close();
+    let gate = Arc::new(DiskGate::of_metadata());
+    brokers.set_disk_gate(1, &gate);
+    let held = gate.hold_flushes();
     let mut founder = brokers.begin(1, InitMode::Open, &[]);
     held.await;
     let mut later = brokers.begin(2, InitMode::Open, &[1]);
     let ended = tokio::time::timeout(Duration::from_secs(6), later.ready()).await;
-    gate.open();
+    gate.release_flushes();
     assert!(ended.is_err(), "{ended:?}");
     founder.ready().await.unwrap();
     later.ready().await.unwrap();

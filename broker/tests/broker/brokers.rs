@@ -13,13 +13,12 @@ use quorate_broker::{Environment, InitMode, Monitor};
 use quorate_certs::{Issued, Role};
 use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
 use quorate_tests::{
-    BrokerSettings, BrokerSockets, ClusterFiles, FlushGate, ShortIntervals, broker_name,
+    BrokerSettings, BrokerSockets, ClusterFiles, DiskGate, ShortIntervals, broker_name,
     client_builder, eventually,
 };
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::read_gate::ReadGate;
 use crate::world::tls_of;
 
 /// The certificates, directories and sockets of all brokers. They outlive each run of a broker.
@@ -32,9 +31,8 @@ pub(crate) struct Brokers {
     levels: BTreeMap<u16, u16>,
     /// The addresses for other brokers that are not those of the listeners.
     advertised: BTreeMap<u16, SocketAddr>,
-    /// The brokers whose flushes can be held back.
-    gates: BTreeMap<u16, Arc<FlushGate>>,
-    read_gates: BTreeMap<u16, Arc<ReadGate>>,
+    /// The brokers whose disks are behind a gate.
+    gates: BTreeMap<u16, Arc<DiskGate>>,
     /// Settings of every broker besides its identity.
     settings: BrokerSettings,
 }
@@ -57,7 +55,6 @@ impl Brokers {
             levels: BTreeMap::new(),
             advertised: BTreeMap::new(),
             gates: BTreeMap::new(),
-            read_gates: BTreeMap::new(),
             settings: BrokerSettings::new(),
         }
     }
@@ -72,15 +69,16 @@ impl Brokers {
         self.clocks.insert(id, clock);
     }
 
-    /// Puts a broker's flushes behind this gate, from its next start on.
-    pub(crate) fn set_flush_gate(&mut self, id: u16, gate: &Arc<FlushGate>) {
+    /// Puts a broker's disk behind this gate, from its next start on.
+    pub(crate) fn set_disk_gate(&mut self, id: u16, gate: &Arc<DiskGate>) {
         self.gates.insert(id, Arc::clone(gate));
     }
 
-    /// Puts a broker's reads behind a new gate, from its next start on.
-    pub(crate) fn gate_reads(&mut self, id: u16) -> Arc<ReadGate> {
-        self.read_gates.insert(id, Arc::default());
-        Arc::clone(&self.read_gates[&id])
+    /// Puts a broker's partitions behind a new gate, from its next start on.
+    pub(crate) fn new_disk_gate(&mut self, id: u16) -> Arc<DiskGate> {
+        let gate = Arc::default();
+        self.set_disk_gate(id, &gate);
+        gate
     }
 
     /// Sets the newest feature level that a broker supports, from its next start on.
@@ -152,10 +150,9 @@ impl Brokers {
         let environment = |machine: Environment| Environment {
             clock: self.clocks.get(&id).unwrap_or(&usual_clock).clone(),
             newest_level: *self.levels.get(&id).unwrap_or(&machine.newest_level),
-            storage: match (self.gates.get(&id), self.read_gates.get(&id)) {
-                (Some(gate), _) => gate.wrap(machine.storage.clone()),
-                (None, Some(gate)) => gate.wrap(machine.storage.clone()),
-                (None, None) => machine.storage.clone(),
+            storage: match self.gates.get(&id) {
+                Some(gate) => gate.wrap(machine.storage.clone()),
+                None => machine.storage.clone(),
             },
             ..self.sockets(id).install(machine)
         };

@@ -12,10 +12,9 @@ use quorate_protocol::{
     Rewind, Sequence, Start, TopicSettings,
 };
 use quorate_storage::{Crash, SimulatedStorage, Storage};
-use quorate_tests::eventually;
+use quorate_tests::{DiskGate, eventually};
 
 use crate::client::{Producer, create};
-use crate::read_gate::ReadGate;
 use crate::world::{Site, runtime};
 
 /// The environment of the machine, with a disk in memory.
@@ -75,13 +74,13 @@ async fn panic_closes_only_its_own_connection() {
 #[quorate_tests::test]
 async fn panic_of_an_essential_task_ends_the_broker() {
     let site = Site::new();
-    let gate = Arc::new(ReadGate::default());
+    let gate = Arc::new(DiskGate::default());
     let mut environment = site.environment();
     environment.storage = gate.wrap(environment.storage);
     let starting = Broker::start(site.config(), InitMode::Init, environment);
     let broker = starting.await.unwrap();
 
-    gate.panics.store(true, Ordering::Relaxed);
+    gate.panic_at_reads();
     assert_eq!(broker.failed().await, Exit::EndpointDied);
 }
 

@@ -51,7 +51,6 @@ mod notices;
 mod produce;
 mod quotas;
 mod read;
-mod read_gate;
 mod release;
 mod renewal;
 mod restart;

@@ -77,11 +77,11 @@ impl FilledBroker {
         let summary_bytes = summary.map_or(0, |file| fs::read(file).unwrap().len());
         let id_bytes = summary_bytes.min(MESSAGES * ID_BYTES_MAX);
 
-        let gate = self.brokers.gate_reads(1);
+        let gate = self.brokers.new_disk_gate(1);
         self.runs.push(self.brokers.begin(1, InitMode::Open, &[1]));
         self.runs[0].ready().await.unwrap();
 
-        let read = gate.bytes().saturating_sub(id_bytes);
+        let read = gate.bytes_read().saturating_sub(id_bytes);
         self.client = self.brokers.application(&self.runs).await;
         100 * read / stored
     }

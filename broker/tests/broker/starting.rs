@@ -2,10 +2,9 @@
 
 use quorate::{BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, PartitionId};
 use quorate_broker::InitMode;
-use quorate_tests::{eventually, topic};
+use quorate_tests::{HeldStart, eventually, topic};
 
 use crate::brokers::{BrokerRun, Brokers};
-use crate::read_gate::HeldStart;
 
 const SEEDS: [u16; 3] = [1, 2, 3];
 /// Replicas are opened eight at a time, so the start waits at the last partition.
@@ -39,7 +38,7 @@ fn is_balanced(status: &ClusterStatus) -> bool {
 }
 
 fn begin_third(brokers: &mut Brokers) -> (BrokerRun, HeldStart) {
-    let held = brokers.gate_reads(3).hold_after(OPENED as usize);
+    let held = brokers.new_disk_gate(3).hold_start_after(OPENED as usize);
     (brokers.begin(3, InitMode::Open, &SEEDS), held)
 }
 

@@ -13,7 +13,7 @@ use quorate_broker::clock::Clock;
 use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Issued, Role};
 use quorate_tests::{
-    FlushGate, PATIENCE, SingleBroker, client_builder, eventually_every, long_timeout_variables,
+    DiskGate, PATIENCE, SingleBroker, client_builder, eventually_every, long_timeout_variables,
 };
 use tokio::process::Command;
 
@@ -96,7 +96,7 @@ impl Estate {
         &self,
         cluster: Cluster,
         ahead_us: u64,
-        gate: &Arc<FlushGate>,
+        gate: &Arc<DiskGate>,
     ) -> Cluster {
         let settings = cluster.settings.clone();
         let name = cluster.stop().await;

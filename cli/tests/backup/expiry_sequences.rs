@@ -20,7 +20,7 @@ use quorate_copy::{
 };
 use quorate_protocol::TopicPatterns;
 use quorate_protocol::internal::SplitMix;
-use quorate_tests::FlushGate;
+use quorate_tests::DiskGate;
 
 use crate::estate::{Cluster, Estate};
 use crate::sequences::{Checked, ensure, seeds};
@@ -134,7 +134,7 @@ struct Run {
     scratch: Cluster,
     /// The standby, and the cluster with a group of its own.
     targets: [Option<Cluster>; 2],
-    gate: Arc<FlushGate>,
+    gate: Arc<DiskGate>,
     ahead_us: u64,
     model: Model,
     points: Vec<Model>,
@@ -276,7 +276,7 @@ impl Run {
 
     async fn fence(&mut self, value: String) -> Checked {
         let (gate, client) = (Arc::clone(&self.gate), self.source.client.clone());
-        let stalled = gate.close();
+        let stalled = gate.hold_flushes();
         let producer = client.producer("orders").await.unwrap();
         let delivery = producer
             .send(quorate::Message::new(value.clone()))
@@ -290,7 +290,7 @@ impl Run {
             self.round(Scope::All, "", false).await
         });
         let early = tokio::time::timeout(STALL, &mut drill).await;
-        gate.open();
+        gate.release_flushes();
         let drilled = match early {
             Ok(drilled) => drilled,
             Err(_) => drill.as_mut().await,
