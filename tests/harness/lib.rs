@@ -87,7 +87,7 @@ pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use follow::Follower;
 pub use full_disk::SmallDisk;
 pub use load::{Load, Plan};
-pub use nat::Nat;
+pub use nat::{LONG_HEADER, Nat};
 pub use network::{CLIENT, DatagramCounter, Network};
 pub use plan::ClusterPlan;
 pub use ports::ReservedPorts;

@@ -1,8 +1,10 @@
-//! A NAT on loopback in front of one UDP address, whose flows can die, lag or change ports.
+//! A NAT on loopback in front of one UDP address, whose flows can die, lag, lose datagrams or change
+//! ports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,7 +12,7 @@ use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
 /// The bit of a QUIC packet's first byte that only the packets of a handshake have.
-const LONG_HEADER: u8 = 0x80;
+pub const LONG_HEADER: u8 = 0x80;
 /// Of IPv4 and UDP.
 const HEADER_BYTES: usize = 28;
 
@@ -32,6 +34,27 @@ struct FlowTable {
     is_cut: bool,
     delay: Duration,
     offered_bytes: usize,
+    requests: Filter,
+    answers: Filter,
+    /// How long one byte of an answer occupies the link.
+    time_per_byte: Duration,
+}
+
+type Rule = dyn FnMut(Vec<u8>) -> Vec<Vec<u8>> + Send;
+
+/// Returns the datagrams that leave when one arrives.
+struct Filter(Box<Rule>);
+
+impl Default for Filter {
+    fn default() -> Self {
+        Self(Box::new(|datagram| vec![datagram]))
+    }
+}
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Filter")
+    }
 }
 
 impl Nat {
@@ -78,6 +101,21 @@ impl Nat {
         self.table.lock().delay = delay;
     }
 
+    /// Replaces each datagram to the target by those that `rule` returns.
+    pub fn filter_requests(&self, rule: impl FnMut(Vec<u8>) -> Vec<Vec<u8>> + Send + 'static) {
+        self.table.lock().requests = Filter(Box::new(rule));
+    }
+
+    /// Replaces each datagram from the target by those that `rule` returns.
+    pub fn filter_answers(&self, rule: impl FnMut(Vec<u8>) -> Vec<Vec<u8>> + Send + 'static) {
+        self.table.lock().answers = Filter(Box::new(rule));
+    }
+
+    /// Limits the rate at which each sender gets its answers.
+    pub fn limit_answers(&self, bytes_per_second: u32) {
+        self.table.lock().time_per_byte = Duration::from_secs(1) / bytes_per_second;
+    }
+
     /// The bytes of all packets for the target since the last call, including dropped ones.
     #[must_use]
     pub fn take_offered_bytes(&self) -> usize {
@@ -110,6 +148,7 @@ async fn forward(outer: Arc<UdpSocket>, target: SocketAddr, table: Arc<Mutex<Flo
     loop {
         let (length, sender) = outer.recv_from(&mut buffer).await.unwrap();
         let (datagram, _) = buffer.split_at(length);
+        let shared = Arc::downgrade(&table);
         let inner = {
             let mut table = table.lock();
             table.offered_bytes += HEADER_BYTES + length;
@@ -123,7 +162,12 @@ async fn forward(outer: Arc<UdpSocket>, target: SocketAddr, table: Arc<Mutex<Flo
             }
             let (inner, _) = table.flows.entry(sender).or_insert_with(|| {
                 let mut answering = JoinSet::new();
-                answering.spawn(answer(Arc::clone(&unused), Arc::clone(&outer), sender));
+                answering.spawn(answer(
+                    Arc::clone(&unused),
+                    Arc::clone(&outer),
+                    sender,
+                    shared,
+                ));
                 (Arc::clone(&unused), answering)
             });
             Arc::clone(inner)
@@ -133,23 +177,46 @@ async fn forward(outer: Arc<UdpSocket>, target: SocketAddr, table: Arc<Mutex<Flo
         }
 
         let delay = table.lock().delay;
+        let leaving = table.lock().requests.0(datagram.to_vec());
+        let send = async move {
+            for datagram in leaving {
+                inner.send_to(&datagram, target).await.unwrap();
+            }
+        };
         if delay.is_zero() {
-            inner.send_to(datagram, target).await.unwrap();
-            continue;
+            send.await;
+        } else {
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                send.await;
+            });
         }
-        let datagram = datagram.to_vec();
-        tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
-            inner.send_to(&datagram, target).await.unwrap();
-        });
     }
 }
 
-async fn answer(inner: Arc<UdpSocket>, outer: Arc<UdpSocket>, sender: SocketAddr) {
+/// The table owns this task, so a strong reference would keep both for ever.
+async fn answer(
+    inner: Arc<UdpSocket>,
+    outer: Arc<UdpSocket>,
+    sender: SocketAddr,
+    table: Weak<Mutex<FlowTable>>,
+) {
     let mut buffer = vec![0; 1 << 16];
     loop {
         let length = inner.recv(&mut buffer).await.unwrap();
         let (datagram, _) = buffer.split_at(length);
-        outer.send_to(datagram, sender).await.unwrap();
+        let Some((leaving, time_per_byte)) = table.upgrade().map(|table| {
+            let mut table = table.lock();
+            (table.answers.0(datagram.to_vec()), table.time_per_byte)
+        }) else {
+            return;
+        };
+
+        for datagram in leaving {
+            if !time_per_byte.is_zero() {
+                tokio::time::sleep(time_per_byte * u32::try_from(datagram.len()).unwrap()).await;
+            }
+            outer.send_to(&datagram, sender).await.unwrap();
+        }
     }
 }

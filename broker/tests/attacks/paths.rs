@@ -1,10 +1,8 @@
 //! Networks that lose, repeat, reorder and truncate packets.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_protocol::{Flags, FrameHeader, Kind, Limits};
-use tokio::net::UdpSocket;
+use quorate_tests::Nat;
 
 use crate::world::{World, dial_from};
 
@@ -24,86 +22,67 @@ impl RandomNumbers {
     }
 }
 
-/// Forwards packets between one client and the broker, with losses, duplicates and delays.
-async fn bad_path(inner: Arc<UdpSocket>, outer: Arc<UdpSocket>, client_side: bool, seed: u64) {
+/// One direction of a path with losses, duplicates and delays.
+fn bad_path(seed: u64) -> impl FnMut(Vec<u8>) -> Vec<Vec<u8>> {
     let mut random = RandomNumbers(seed);
-    let mut buffer = vec![0; 65_536];
     let mut late: Option<Vec<u8>> = None;
-    loop {
-        let (len, from) = inner.recv_from(&mut buffer).await.unwrap();
-        if client_side {
-            // Answers go to the address that the last packet came from.
-            inner.connect(from).await.unwrap();
+    move |packet| {
+        if packet.len() > PAYLOAD_MAX {
+            return vec![];
         }
-        if len > PAYLOAD_MAX {
-            continue;
-        }
-        let packet = buffer[..len].to_vec();
         let mut leaving = match random.percent() {
             0..5 => vec![],
             5..8 => vec![packet.clone(), packet],
             8..13 if late.is_none() => {
                 late = Some(packet);
-                continue;
+                return vec![];
             }
             _ => vec![packet],
         };
         leaving.extend(late.take());
-        for packet in leaving {
-            // A packet that cannot be sent counts as lost.
-            drop(outer.send(&packet).await);
-        }
+        leaving
     }
 }
 
 #[quorate_tests::test]
 async fn frames_arrive_once_over_a_lossy_path() {
     let world = World::start();
-    let client_side = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-    let broker_side = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-    broker_side.connect(world.address()).await.unwrap();
-    let door = client_side.local_addr().unwrap();
-    let there = bad_path(client_side.clone(), broker_side.clone(), true, 7);
-    let back = bad_path(broker_side, client_side, false, 11);
-    let talk = async {
-        let tls = world.tls(Some(&world.alice()));
-        let client = dial_from("127.0.0.1:0", door, tls).await.unwrap();
-        let server = world.listener.accept().await.unwrap();
-        let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
-        let frames: Vec<Vec<u8>> = (0..100_u32).map(numbered).collect();
-        let all = frames.concat();
-        let sending = async {
-            send.write_all(&all).await.unwrap();
-            send.finish().unwrap();
-            receive.read_to_end(1 << 20).await.unwrap()
-        };
-        let answering = async {
-            let (mut answers, mut received) = server.accept_stream().await.unwrap();
-            received.set_limits(Limits {
-                batch_bytes_max: 1 << 20,
-                established: true,
-            });
-            let mut count = 0_u32;
-            while let Some(frame) = received.next().await.unwrap() {
-                assert_eq!(frame.body[..4], count.to_le_bytes());
-                let echo = [&frame.header.encode()[..], &frame.body].concat();
-                answers.send(Bytes::from(echo)).await.unwrap();
-                count += 1;
-            }
-            answers.finish().unwrap();
-            count
-        };
-        let (echoed, count) = tokio::join!(sending, answering);
-        assert_eq!(count, 100);
-        assert!(echoed == all);
-        assert!(server.stats().lost_packets > 0, "the path was too good");
-        assert!(usize::from(server.stats().mtu) <= PAYLOAD_MAX);
+    let path = Nat::start(world.address()).await;
+    path.filter_requests(bad_path(7));
+    path.filter_answers(bad_path(11));
+
+    let tls = world.tls(Some(&world.alice()));
+    let client = dial_from("127.0.0.1:0", path.address(), tls).await.unwrap();
+    let server = world.listener.accept().await.unwrap();
+    let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
+    let frames: Vec<Vec<u8>> = (0..100_u32).map(numbered).collect();
+    let all = frames.concat();
+    let sending = async {
+        send.write_all(&all).await.unwrap();
+        send.finish().unwrap();
+        receive.read_to_end(1 << 20).await.unwrap()
     };
-    tokio::select! {
-        () = there => unreachable!("a path has no end"),
-        () = back => unreachable!("a path has no end"),
-        () = talk => {}
-    }
+    let answering = async {
+        let (mut answers, mut received) = server.accept_stream().await.unwrap();
+        received.set_limits(Limits {
+            batch_bytes_max: 1 << 20,
+            established: true,
+        });
+        let mut count = 0_u32;
+        while let Some(frame) = received.next().await.unwrap() {
+            assert_eq!(frame.body[..4], count.to_le_bytes());
+            let echo = [&frame.header.encode()[..], &frame.body].concat();
+            answers.send(Bytes::from(echo)).await.unwrap();
+            count += 1;
+        }
+        answers.finish().unwrap();
+        count
+    };
+    let (echoed, count) = tokio::join!(sending, answering);
+    assert_eq!(count, 100);
+    assert!(echoed == all);
+    assert!(server.stats().lost_packets > 0, "the path was too good");
+    assert!(usize::from(server.stats().mtu) <= PAYLOAD_MAX);
 }
 
 fn numbered(number: u32) -> Vec<u8> {

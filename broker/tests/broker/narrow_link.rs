@@ -1,52 +1,16 @@
 //! Clients that receive the broker's packets slowly, or only some of them.
 
-use std::net::SocketAddr;
-use std::time::Duration;
-
 use quorate_protocol::{ErrorCode, Start, StreamAccept, Until};
-use quorate_tests::eventually;
-use tokio::net::UdpSocket;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use quorate_tests::{LONG_HEADER, Nat, eventually};
 
 use crate::world::{Site, broker_and_client};
 
 const MTU: usize = 1_500;
 const PAGE_BYTES: usize = 500_000;
-/// The bit of a QUIC packet's first byte that only the packets of a handshake have.
-const LONG_HEADER: u8 = 0x80;
 
-/// Forwards the datagrams of one client. `delay` says how long a datagram of the broker occupies
-/// the link; `None` drops it.
-async fn start_link(
-    broker: SocketAddr,
-    delay: fn(&[u8]) -> Option<Duration>,
-) -> (SocketAddr, JoinSet<()>) {
-    let outer = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let inner = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let address = outer.local_addr().unwrap();
-    let mut task = JoinSet::new();
-    task.spawn(async move {
-        let (mut request, mut answer) = (vec![0; MTU], vec![0; MTU]);
-        let (_, client) = outer.peek_from(&mut request).await.unwrap();
-        let requests = async {
-            while let Ok((length, sender)) = outer.recv_from(&mut request).await {
-                if sender == client {
-                    inner.send_to(&request[..length], broker).await.unwrap();
-                }
-            }
-        };
-        let answers = async {
-            while let Ok(length) = inner.recv(&mut answer).await {
-                if let Some(delay) = delay(&answer[..length]) {
-                    sleep(delay).await;
-                    outer.send_to(&answer[..length], client).await.unwrap();
-                }
-            }
-        };
-        tokio::join!(requests, answers);
-    });
-    (address, task)
+/// Drops the datagrams that `passes` refuses.
+fn only(passes: fn(&[u8]) -> bool) -> impl FnMut(Vec<u8>) -> Vec<Vec<u8>> {
+    move |datagram| Vec::from_iter(passes(&datagram).then_some(datagram))
 }
 
 #[quorate_tests::test]
@@ -56,10 +20,10 @@ async fn page_that_is_abandoned_late_is_reset() {
     let topic = near.create_topic("orders").await;
     let mut producer = near.producer(topic).await;
     producer.publish(&[&"x".repeat(PAGE_BYTES)]).await;
-    let at_25_kb_per_second =
-        |datagram: &[u8]| Some(Duration::from_micros(40 * datagram.len() as u64));
-    let (address, _link) = start_link(broker.client_address(), at_25_kb_per_second).await;
-    let far = site.client(address).await;
+    let link = Nat::start(broker.client_address()).await;
+    link.filter_answers(only(|datagram| datagram.len() <= MTU));
+    link.limit_answers(25_000);
+    let far = site.client(link.address()).await;
     let mut pipe = far.read(topic, Start::Earliest, Until::Tail, 1).await;
     pipe.expect::<StreamAccept>().await;
     // These bytes take longer than the 10 s for which the stream's own task waits.
@@ -79,11 +43,11 @@ async fn page_that_is_abandoned_late_is_reset() {
 async fn unfinished_handshake_names_a_busy_link() {
     let site = Site::new();
     let broker = site.start().await;
-    let only_tls = |datagram: &[u8]| (datagram[0] & LONG_HEADER != 0).then_some(Duration::ZERO);
-    let (address, _link) = start_link(broker.client_address(), only_tls).await;
+    let link = Nat::start(broker.client_address()).await;
+    link.filter_answers(only(|datagram| datagram[0] & LONG_HEADER != 0));
     let (ca, cert, key) = site.admin_files();
     let builder = quorate::Client::builder()
-        .servers(&address.to_string())
+        .servers(&link.address().to_string())
         .ca_file(ca)
         .cert_file(cert)
         .key_file(key);

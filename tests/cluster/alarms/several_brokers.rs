@@ -1,14 +1,10 @@
 //! The alarms about zones, moves, and how brokers see each other.
 
 use std::fs;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::{Admin, BrokerId, ClusterStatus, PartitionId};
-use quorate_tests::{eventually, topic};
-use tokio::net::UdpSocket;
+use quorate_tests::{Nat, eventually, topic};
 
 use crate::alarms::lab::{Lab, usual_names};
 use crate::alarms::{Walk, find, status_when};
@@ -99,33 +95,6 @@ async fn lost_disk(walk: &Walk, lab: &mut Lab, admin: &Admin) {
     stalled.ended(admin).await;
 }
 
-/// Returns an address that forwards packets to `target` and back, with a delay while `is_slow` is
-/// set.
-async fn relay(target: SocketAddr, is_slow: Arc<AtomicBool>) -> String {
-    let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-    let address = socket.local_addr().unwrap().to_string();
-    // The tasks end with the runtime of the test.
-    tokio::spawn(async move {
-        let (mut caller, mut buffer) = (target, vec![0; 1 << 16]);
-        while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
-            let (socket, packet) = (Arc::clone(&socket), buffer[..length].to_vec());
-            if from == target {
-                socket.send_to(&packet, caller).await.unwrap();
-                continue;
-            }
-            caller = from;
-            let is_delayed = is_slow.load(Ordering::Relaxed);
-            tokio::spawn(async move {
-                if is_delayed {
-                    tokio::time::sleep(DELAY).await;
-                }
-                socket.send_to(&packet, target).await.unwrap();
-            });
-        }
-    });
-    address
-}
-
 /// A second broker joins from far away and with other identity rules, and later keeps crashing.
 pub(super) async fn new_broker(walk: &Walk) {
     let mut lab = Lab::of(2);
@@ -134,8 +103,9 @@ pub(super) async fn new_broker(walk: &Walk) {
     let client = lab.client().await;
     let admin = &client.admin();
     topic::create(&client, 1).await;
-    let is_slow = Arc::new(AtomicBool::new(true));
-    let address = relay(lab.host(2).sockets.peer, Arc::clone(&is_slow)).await;
+    let link = Nat::start(lab.host(2).sockets.peer).await;
+    link.set_delay(DELAY);
+    let address = link.address().to_string();
     lab.set(2, "listeners.advertise_peer", &address);
     lab.host(2).more = usual_names(&lab.files);
     let second = BrokerId::new(2);
@@ -146,7 +116,7 @@ pub(super) async fn new_broker(walk: &Walk) {
     lab.start(&[2]).await;
 
     let slow = walk.raised(admin, "slow_link", "to broker 2").await;
-    is_slow.store(false, Ordering::Relaxed);
+    link.set_delay(Duration::ZERO);
     slow.ended(admin).await;
 
     let few = walk.raised(admin, "few_replicas", "topic orders").await;
