@@ -16,7 +16,6 @@ mod container;
 mod day;
 mod devices;
 mod groups;
-mod https;
 mod import;
 mod instances;
 mod leaders;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::net::SocketAddr;
 
-use tokio_rustls::TlsConnector;
+use quorate_tests::https::Https;
+use rustls::ClientConfig;
 
-use crate::https::{Https, WebResult};
 use crate::stalls::StallCounts;
 
 pub(crate) const MIB: f64 = 1_048_576.0;
@@ -34,11 +35,11 @@ pub(crate) struct Gauge {
 
 impl Gauge {
     pub(crate) async fn scrape(
-        tls: &TlsConnector,
+        tls: &ClientConfig,
         gateway: SocketAddr,
         pid: u32,
-    ) -> WebResult<Self> {
-        let mut http = Https::connect(tls, gateway).await?;
+    ) -> io::Result<Self> {
+        let mut http = Https::connect(gateway, tls).await?;
         let text = http.call("GET /metrics", "").await?;
         let series = text.lines().filter_map(|line| {
             line.strip_prefix("quorate_memory_bytes{pool=\"")?
@@ -46,7 +47,8 @@ impl Gauge {
         });
         let pools = series.map(|(pool, bytes)| (pool.to_owned(), bytes.parse().unwrap()));
         Ok(Self {
-            resident: resident_bytes(pid).ok_or("the broker has ended")?,
+            resident: resident_bytes(pid)
+                .ok_or_else(|| io::Error::other("the broker has ended"))?,
             pools: pools.collect(),
             stalls: StallCounts::parse(&text),
         })

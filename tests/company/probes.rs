@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_tests::https::client_tls;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::container::BROKERS;
-use crate::https::connector;
 use crate::leaders::{REPORT_PERIOD, Terms};
 use crate::memory::{Gauge, load_bytes, resident_bytes};
 use crate::report::{Report, Row};
@@ -126,7 +126,8 @@ impl<'a> Probes<'a> {
 
     /// The scrape at which a broker had the most real memory. Notes the stalls at the end.
     async fn gauge_at_peak(&self, done: &Cell<bool>) -> Gauge {
-        let tls = connector(&self.site.admin.identity);
+        let admin = &self.site.admin.identity;
+        let tls = client_tls(&admin.ca_file, Some(&admin.dir));
         let mut highest = Gauge::default();
         loop {
             let (last, began) = (done.get(), Instant::now());

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use quorate_protocol::partition_of_key;
+use quorate_tests::https::{Https, WebSocket, client_tls};
 use quorate_tests::{Answer, Attempt, Content, NAME_HEADER, ObservedRecord, RecordPosition};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::https::{Https, WebResult, WebSocket, connector};
 use crate::site::Site;
 use crate::tally::REPEAT_PAUSE;
 use crate::topic::Topic;
@@ -27,13 +27,16 @@ const PERIOD: Duration = Duration::from_secs(15);
 /// The default delivery timeout of the other clients.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(30);
 
+type WebResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
 pub(crate) fn start(site: &Site, topic: &Arc<Topic>) -> Worker {
     let number = topic.add_producer();
     let key = format!("web-{number}");
     let mut gateways = VecDeque::from(site.gateways.clone());
     gateways.rotate_left(usize::try_from(number).unwrap() % gateways.len());
+    let identity = &site.service(number).identity;
     let mut client = Box::new(WebClient {
-        tls: connector(&site.service(number).identity),
+        tls: client_tls(&identity.ca_file, Some(&identity.dir)),
         gateways,
         topic: Arc::clone(topic),
         number,
@@ -55,8 +58,19 @@ pub(crate) fn start(site: &Site, topic: &Arc<Topic>) -> Worker {
     })
 }
 
+/// Opens a WebSocket, and sends its first request.
+async fn open_socket(
+    gateway: SocketAddr,
+    tls: &ClientConfig,
+    request: Value,
+) -> WebResult<WebSocket> {
+    let mut socket = Https::connect(gateway, tls).await?.upgrade().await?;
+    socket.send(Message::text(request.to_string())).await?;
+    Ok(socket)
+}
+
 struct WebClient {
-    tls: TlsConnector,
+    tls: ClientConfig,
     /// The first is in use.
     gateways: VecDeque<SocketAddr>,
     topic: Arc<Topic>,
@@ -108,7 +122,7 @@ impl WebClient {
     async fn call_http(&mut self, id: &str, message: &Value) -> WebResult<Answer> {
         let mut http = match self.http.take() {
             Some(http) => http,
-            None => Https::connect(&self.tls, self.gateways[0]).await?,
+            None => Https::connect(self.gateways[0], &self.tls).await?,
         };
         let path = format!("/v1/topics/{}/records", self.topic.name);
         let body = json!({"records": [message]}).to_string();
@@ -129,7 +143,10 @@ impl WebClient {
     async fn call_socket(&mut self, id: &str, message: &Value) -> WebResult<Answer> {
         let mut socket = match self.socket.take() {
             Some(socket) => socket,
-            None => Box::pin(self.subscribe()).await?,
+            None => {
+                let request = self.subscription();
+                Box::pin(open_socket(self.gateways[0], &self.tls, request)).await?
+            }
         };
         let topic = self.topic.name;
         let request =
@@ -153,18 +170,14 @@ impl WebClient {
         Ok(answer)
     }
 
-    async fn subscribe(&self) -> WebResult<WebSocket> {
-        let http = Https::connect(&self.tls, self.gateways[0]).await?;
-        let mut socket = http.upgrade().await?;
-        let request = json!({
+    fn subscription(&self) -> Value {
+        json!({
             "type": "subscribe",
             "topic": self.topic.name,
             "client_id": self.key,
             "partitions": [self.partition],
             "from": format!("offset:{}", self.next_offset),
-        });
-        socket.send(Message::text(request.to_string())).await?;
-        Ok(socket)
+        })
     }
 
     /// A receipt is checked even if the connection fails right after it.

@@ -60,6 +60,7 @@ mod disk_gate;
 mod files;
 mod follow;
 mod full_disk;
+pub mod https;
 pub mod links;
 mod load;
 mod nat;

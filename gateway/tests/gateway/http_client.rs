@@ -1,7 +1,6 @@
-//! An HTTP client with one TLS connection, with or without a certificate.
+//! An HTTP client that checks each response against the OpenAPI document.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,17 +8,12 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use quorate_certs::Issued;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use quorate_tests::https::{Https, client_tls, handshake};
+use rustls::ClientConfig;
 use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::contract;
@@ -46,11 +40,10 @@ impl HttpResponse {
 
 /// One connection to the gateway, which is replaced if it was unused for [`IDLE_MAX`].
 pub(crate) struct HttpClient {
-    sender: http1::SendRequest<Body>,
+    connection: Https,
     address: SocketAddr,
-    tls: TlsConnector,
+    tls: Arc<ClientConfig>,
     used: Instant,
-    _tasks: JoinSet<()>,
 }
 
 impl HttpClient {
@@ -60,31 +53,24 @@ impl HttpClient {
     }
 
     pub(crate) async fn connect(server: &TestServer, identity: Option<&Issued>) -> Self {
-        Self::connect_to(server.gateway.address(), connector(server, identity)).await
+        Self::connect_to(server.gateway.address(), Arc::new(tls(server, identity))).await
     }
 
-    async fn connect_to(address: SocketAddr, tls: TlsConnector) -> Self {
-        let stream = handshake(address, &tls).await.unwrap();
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
-        let mut tasks = JoinSet::new();
-        tasks.spawn(async move { drop(connection.await) });
+    async fn connect_to(address: SocketAddr, tls: Arc<ClientConfig>) -> Self {
         Self {
-            sender,
+            connection: Https::connect(address, &tls).await.unwrap(),
             address,
             tls,
             used: now(),
-            _tasks: tasks,
         }
     }
 
-    async fn start(&mut self, mut request: Request<Body>) -> Response<Incoming> {
+    async fn start(&mut self, request: Request<Body>) -> Response<Incoming> {
         if self.used.elapsed() >= IDLE_MAX {
-            *self = Box::pin(Self::connect_to(self.address, self.tls.clone())).await;
+            *self = Box::pin(Self::connect_to(self.address, Arc::clone(&self.tls))).await;
         }
 
-        let host = self.address.to_string().parse().unwrap();
-        request.headers_mut().entry("host").or_insert(host);
-        let response = self.sender.send_request(request).await.unwrap();
+        let response = self.connection.send(request).await.unwrap();
 
         self.used = now();
         response
@@ -159,41 +145,12 @@ pub(crate) async fn dial(
     address: SocketAddr,
     identity: Option<&Issued>,
 ) -> std::io::Result<TlsStream<TcpStream>> {
-    handshake(address, &connector(server, identity)).await
+    handshake(address, &tls(server, identity)).await
 }
 
-fn connector(server: &TestServer, identity: Option<&Issued>) -> TlsConnector {
-    let mut roots = RootCertStore::empty();
-    let ca = CertificateDer::from_pem_file(&server.files.certificates.peer_ca).unwrap();
-    roots.add(ca).unwrap();
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
-        .with_root_certificates(roots);
-    let tls = match identity {
-        None => tls.with_no_client_auth(),
-        Some(identity) => {
-            let chain = chain(&identity.cert_file);
-            let key = PrivateKeyDer::from_pem_file(identity.key_file.as_ref().unwrap()).unwrap();
-            tls.with_client_auth_cert(chain, key).unwrap()
-        }
-    };
-    TlsConnector::from(Arc::new(tls))
-}
-
-async fn handshake(
-    address: SocketAddr,
-    tls: &TlsConnector,
-) -> std::io::Result<TlsStream<TcpStream>> {
-    let stream = TcpStream::connect(address).await?;
-    let name = ServerName::try_from("localhost").unwrap();
-    tls.connect(name, stream).await
-}
-
-fn chain(path: &Path) -> Vec<CertificateDer<'static>> {
-    let chain = CertificateDer::pem_file_iter(path).unwrap();
-    chain.collect::<Result<_, _>>().unwrap()
+fn tls(server: &TestServer, identity: Option<&Issued>) -> ClientConfig {
+    let dir = identity.map(|identity| identity.dir.as_path());
+    client_tls(&server.files.certificates.peer_ca, dir)
 }
 
 #[expect(clippy::disallowed_methods, reason = "the gateway uses this clock")]

@@ -1,24 +1,19 @@
 //! Attempts at the gateway, on connections that stay open between requests.
 
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::{SinkExt, StreamExt};
 use quorate_tests::eventually;
-use rustls_pki_types::ServerName;
+use quorate_tests::https::{self, Https, JSON, Response, UPGRADE, WebSocket};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::protocol::Role;
 
-use crate::https::UPGRADE;
+use crate::https::{EVENTS, cookie};
 use crate::lockout::cells::{Credential, Door};
 use crate::lockout::holder::{Holder, bearer};
 use crate::lockout::site::{GUARD, KEY, Port, Site, TOPIC};
@@ -31,104 +26,79 @@ pub(super) fn broken(error: io::Error) -> Obstacle {
     }
 }
 
-/// A TLS connection to the guard's gateway.
-pub(super) async fn connect(
-    tls: rustls::ClientConfig,
-    site: &Site,
-) -> Verdict<TlsStream<TcpStream>> {
-    let address = site.files.address(GUARD, Port::Gateway);
-    let tcp = TcpStream::connect(address).await.map_err(closed)?;
-    tcp.set_nodelay(true).unwrap();
-    let connecting = TlsConnector::from(Arc::new(tls)).connect(ServerName::from(address.ip()), tcp);
-    connecting.await.map_err(broken)
-}
-
-fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
-    head.lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+/// The address of the guard's gateway.
+pub(super) fn gateway(site: &Site) -> SocketAddr {
+    site.files.address(GUARD, Port::Gateway)
 }
 
 /// A connection for requests, or for one event stream.
 pub(super) struct HttpVisit {
-    stream: BufReader<TlsStream<TcpStream>>,
-    follows: bool,
+    connection: Https,
+    events: Option<Response>,
 }
 
 impl HttpVisit {
+    async fn open(site: &Site, tls: &ClientConfig) -> Verdict<Self> {
+        Ok(Self {
+            connection: Https::connect(gateway(site), tls).await.map_err(broken)?,
+            events: None,
+        })
+    }
+
     pub(super) async fn connect(site: &Site, holder: &Holder) -> Verdict<Self> {
-        let mut visit = Self {
-            stream: BufReader::new(connect(holder.tls(site, b"http/1.1"), site).await?),
-            follows: false,
-        };
+        let mut visit = Self::open(site, &holder.tls(site, b"http/1.1")).await?;
+
         let logs_in = matches!(holder.row.0, Credential::Link | Credential::Login);
         if logs_in && holder.header.borrow().is_empty() {
             let link = holder.links.borrow().last().unwrap().clone();
-            let (head, _) = visit
-                .send(&format!("GET /login?token={link}"), "", "")
+            let response = visit
+                .start(&format!("GET /login?token={link}"), "", "")
                 .await?;
-            let (cookie, _) = header(&head, "set-cookie")
-                .unwrap()
-                .split_once(';')
-                .unwrap();
-            holder.header.replace(format!("Cookie: {cookie}\r\n"));
+            holder.header.replace(cookie(&response).unwrap() + "\r\n");
             holder.links.borrow_mut().pop();
+            https::text(response).await.map_err(broken)?;
         }
         Ok(visit)
     }
 
-    /// Returns the head of a successful response, and its body unless that is a stream.
-    async fn send(
-        &mut self,
-        request: &str,
-        headers: &str,
-        body: &str,
-    ) -> Verdict<(String, String)> {
-        let text = format!(
-            "{request} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n{headers}\r\n{body}",
-            body.len()
-        );
-        self.stream
-            .write_all(text.as_bytes())
-            .await
-            .map_err(broken)?;
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            if self.stream.read_line(&mut head).await.map_err(broken)? == 0 {
-                return Err(closed("the gateway has closed the connection"));
-            }
-        }
-        let length = header(&head, "content-length").map_or(0, |text| text.parse().unwrap());
-        let mut body = vec![0; length];
-        self.stream.read_exact(&mut body).await.map_err(broken)?;
-        let body = String::from_utf8(body).unwrap();
-        match head[9..12].parse().unwrap() {
-            100..=399 => Ok((head, body)),
-            401 => Err(Obstacle::Refused(body)),
-            403 => Err(Obstacle::Denied(body)),
-            _ => Err(Obstacle::Undecided(body)),
-        }
+    /// Returns a successful response.
+    async fn start(&mut self, line: &str, headers: &str, body: &str) -> Verdict<Response> {
+        let request = https::request(line, &format!("{JSON}{headers}"), body);
+        let response = self.connection.send(request).await.map_err(broken)?;
+
+        let obstacle = match response.status().as_u16() {
+            100..=399 => return Ok(response),
+            401 => Obstacle::Refused,
+            403 => Obstacle::Denied,
+            _ => Obstacle::Undecided,
+        };
+        Err(obstacle(https::text(response).await.map_err(broken)?))
+    }
+
+    /// Returns the body of a successful response.
+    async fn send(&mut self, line: &str, headers: &str, body: &str) -> Verdict<String> {
+        let response = self.start(line, headers, body).await?;
+        https::text(response).await.map_err(broken)
     }
 
     /// Does what the holder comes to this door for.
     pub(super) async fn attempt(&mut self, holder: &Holder, door: Door, tick: &str) -> Verdict {
         let credentials = holder.header.borrow().clone();
+        if let Some(events) = &mut self.events {
+            let is_delivered = delivers(async || https::next_piece(events).await, tick).await?;
+            return is_delivered
+                .then_some(())
+                .ok_or_else(|| closed("the stream has ended"));
+        }
+
         match (door, holder.row.0) {
-            (Door::Events, _) if self.follows => {
-                let is_delivered = delivers(&mut self.stream, tick).await?;
-                is_delivered
-                    .then_some(())
-                    .ok_or_else(|| closed("the stream has ended"))
-            }
             (Door::Events, _) => {
                 let request = format!("GET /v1/topics/{TOPIC}/records");
-                let headers = credentials + "Accept: text/event-stream\r\nConnection: close\r\n";
-                self.send(&request, &headers, "").await?;
-                self.follows = true;
+                self.events = Some(self.start(&request, &(credentials + EVENTS), "").await?);
                 Ok(())
             }
             (Door::Dashboard, _) => {
-                let (_, page) = self.send("GET /dashboard/pulse", &credentials, "").await?;
+                let page = self.send("GET /dashboard/pulse", &credentials, "").await?;
                 let page: Value = serde_json::from_str(&page).unwrap();
                 let hidden = || Obstacle::Denied("the page does not show the topic".to_owned());
                 (page["topics"][0]["name"] == TOPIC)
@@ -149,7 +119,7 @@ impl HttpVisit {
             (_, Credential::Receipt) => {
                 let request = format!("POST /v1/groups/{}/settle", holder.name());
                 let body = json!({"extend": [holder.receipt]}).to_string();
-                let (_, settled) = self.send(&request, &credentials, &body).await?;
+                let settled = self.send(&request, &credentials, &body).await?;
                 let is_valid = !settled.contains(&holder.receipt);
                 is_valid.then_some(()).ok_or(Obstacle::Refused(settled))
             }
@@ -164,7 +134,7 @@ impl HttpVisit {
 
 /// A WebSocket, with a subscription once one was accepted.
 pub(super) struct SocketVisit {
-    socket: WebSocketStream<BufReader<TlsStream<TcpStream>>>,
+    socket: WebSocket,
     follows: bool,
 }
 
@@ -172,9 +142,9 @@ impl SocketVisit {
     pub(super) async fn connect(site: &Site, holder: &Holder) -> Verdict<Self> {
         let mut visit = HttpVisit::connect(site, holder).await?;
         let headers = holder.header.borrow().clone() + UPGRADE;
-        visit.send("GET /v1/ws", &headers, "").await?;
+        let response = visit.start("GET /v1/ws", &headers, "").await?;
         Ok(Self {
-            socket: WebSocketStream::from_raw_socket(visit.stream, Role::Client, None).await,
+            socket: https::websocket(response).await.map_err(broken)?,
             follows: false,
         })
     }
@@ -229,7 +199,7 @@ impl Holder {
                 visit.send(request, &credentials, body).await
             };
             match answer.await {
-                Ok((_, body)) => Some(body),
+                Ok(body) => Some(body),
                 Err(Obstacle::Undecided(_) | Obstacle::Closed(_)) => None,
                 Err(refusal) => panic!("{request}: {refusal:?}"),
             }
@@ -268,10 +238,9 @@ impl Holder {
 /// unknown token only then.
 pub(super) async fn wait_until_current(site: &Site) {
     eventually("the guard to catch up", async || {
-        let mut visit = HttpVisit {
-            stream: BufReader::new(connect(site.tls(None, b"http/1.1"), site).await.ok()?),
-            follows: false,
-        };
+        let mut visit = HttpVisit::open(site, &site.tls(None, b"http/1.1"))
+            .await
+            .ok()?;
         let answer = visit.send("GET /v1/topics", &bearer("unknown"), "").await;
         matches!(answer, Err(Obstacle::Refused(_))).then_some(())
     })

@@ -249,10 +249,11 @@ impl QuicVisit {
 
     /// Gets the record of an open subscription, or else opens one.
     async fn subscribe(&mut self, site: &Site, tick: &str) -> Verdict {
-        if let Some(open) = &mut self.subscription
-            && delivers(&mut open.receive, tick).await?
-        {
-            return Ok(());
+        if let Some(open) = &mut self.subscription {
+            let next = async || Some(open.receive.read_chunk(usize::MAX, true).await.ok()??.bytes);
+            if delivers(next, tick).await? {
+                return Ok(());
+            }
         }
         self.subscription = None;
         let params = SubscribeParams {

@@ -6,17 +6,15 @@ use std::cell::{Cell, RefCell};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Admin, BrokerId, Client, Message, PartitionId};
 use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use quorate_protocol::TopicId;
+use quorate_tests::https::client_tls;
 use quorate_tests::{PATIENCE, ReservedPorts, client_builder, eventually, now, program};
 use rcgen::{CertificateParams, date_time_ymd};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::ClientConfig;
 
 use crate::company_ca::{CompanyCa, replace};
 use crate::lockout::cells::Way;
@@ -323,22 +321,7 @@ impl Site {
 
     /// TLS settings with the certificate in a directory, or without any.
     pub(super) fn tls(&self, identity: Option<&Path>, protocol: &[u8]) -> ClientConfig {
-        let mut roots = RootCertStore::empty();
-        let ca = CertificateDer::from_pem_file(&self.files.own.kept.peer_ca).unwrap();
-        roots.add(ca).unwrap();
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .unwrap()
-            .with_root_certificates(roots);
-        let mut tls = if let Some(dir) = identity {
-            let chain = CertificateDer::pem_file_iter(dir.join("cert.pem")).unwrap();
-            let key = PrivateKeyDer::from_pem_file(dir.join("key.pem")).unwrap();
-            let chain = chain.map(Result::unwrap).collect();
-            builder.with_client_auth_cert(chain, key).unwrap()
-        } else {
-            builder.with_no_client_auth()
-        };
+        let mut tls = client_tls(&self.files.own.kept.peer_ca, identity);
         tls.alpn_protocols = vec![protocol.to_vec()];
         tls
     }

@@ -3,12 +3,13 @@
 
 use quorate_net::tunnel::{ALPN, Burst, TunnelAnswer, TunnelRequest};
 use quorate_protocol::ErrorCode;
+use quorate_tests::https::handshake;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::lockout::holder::Holder;
-use crate::lockout::http::{broken, connect};
+use crate::lockout::http::{broken, gateway};
 use crate::lockout::quic::obstacle;
 use crate::lockout::site::Site;
 use crate::lockout::verdict::{DELIVERY_TIME_MAX, Obstacle, Verdict};
@@ -23,7 +24,9 @@ pub(super) struct TunnelVisit(TlsStream<TcpStream>);
 
 impl TunnelVisit {
     pub(super) async fn connect(site: &Site, holder: &Holder) -> Verdict<Self> {
-        let mut stream = connect(holder.tls(site, ALPN), site).await?;
+        let mut stream = handshake(gateway(site), &holder.tls(site, ALPN))
+            .await
+            .map_err(broken)?;
         let request = TunnelRequest {
             broker: 0,
             resumes: false,

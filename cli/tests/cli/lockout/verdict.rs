@@ -3,7 +3,7 @@
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt};
+use bytes::Bytes;
 
 /// How long one attempt waits for a record. The next attempt goes on waiting.
 pub(super) const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -38,14 +38,19 @@ pub(super) fn closed(error: impl Display) -> Obstacle {
     Obstacle::Closed(error.to_string())
 }
 
-/// Reads a stream up to the record with this value. Returns false if the stream ends before.
-pub(super) async fn delivers(stream: &mut (impl AsyncRead + Unpin), tick: &str) -> Verdict<bool> {
+/// Reads the pieces of a stream up to the record with this value. Returns false if the stream ends
+/// before.
+pub(super) async fn delivers(
+    mut next: impl AsyncFnMut() -> Option<Bytes>,
+    tick: &str,
+) -> Verdict<bool> {
     let reading = async {
         let mut received = Vec::new();
         while !String::from_utf8_lossy(&received).contains(tick) {
-            if !matches!(stream.read_buf(&mut received).await, Ok(1..)) {
+            let Some(piece) = next().await else {
                 return false;
-            }
+            };
+            received.extend(piece);
         }
         true
     };
