@@ -133,7 +133,7 @@ impl Links {
             ];
             self.settings.extend(settings.map(|setting| (id, setting)));
         }
-        let relay = Relay::start(link, routes)
+        let relay = Relay::start(move |_, bytes| link.action(bytes), routes)
             .map_err(|error| Failure::system("cannot start the relay", &error))?;
         self.relays.push(relay);
         Ok(())

@@ -6,7 +6,7 @@ pub(crate) mod free_ports;
 mod layout;
 pub(crate) mod links;
 pub(crate) mod ports;
-mod relay;
+pub(crate) mod relay;
 
 pub(crate) use crate::local::broker::{BrokerProcess, signal};
 #[cfg(feature = "tools")]

@@ -1,4 +1,4 @@
-//! Relays UDP datagrams on loopback with a fixed delay and random loss, which needs no privileges.
+//! Relays UDP datagrams on loopback with delays, losses and duplicates, which needs no privileges.
 //!
 //! One thread receives on all sockets. A second one sends each datagram when it is due, because
 //! Tokio's timers have steps of a millisecond. Datagrams that arrive in one buffer (GRO) leave in
@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{io, thread};
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
@@ -20,6 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use crate::process::clock;
+use crate::process::clock::Instant;
 
 /// The most bytes on their way. Further datagrams are dropped, as by a router whose queue is full.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
@@ -29,6 +30,26 @@ const BUFFER_BYTES: usize = 1 << 16;
 const SOCKET_BUFFER_BYTES: u64 = 8 << 20;
 /// The socket of a sender is closed after this time without an answer.
 const IDLE: Duration = Duration::from_secs(300);
+
+/// What a relay does with a datagram.
+#[derive(Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(feature = "tools"),
+    expect(dead_code, reason = "only `torture` needs all")
+)]
+pub(crate) enum PacketAction {
+    Lost,
+    Passed,
+    Doubled,
+    Late(Duration),
+    /// It waits in front of a slow link until then.
+    Queued(Instant),
+}
+
+/// The real sender and receiver of a datagram.
+pub(crate) type Direction = (SocketAddr, SocketAddr);
+/// Decides about a datagram, by its direction and its size.
+type Rule = dyn Fn(Direction, usize) -> PacketAction + Send + Sync;
 
 /// The properties of a link, the same in both directions.
 #[derive(Clone, Copy, Debug)]
@@ -40,21 +61,53 @@ pub(super) struct LinkQuality {
     pub(super) datagram_bytes_max: usize,
 }
 
+impl LinkQuality {
+    pub(super) fn action(self, bytes: usize) -> PacketAction {
+        // Each `RandomState` has other keys.
+        let is_lost = self.loss > 0.0
+            && (RandomState::new().hash_one(()) as f64) < self.loss * u64::MAX as f64;
+        if is_lost || bytes > self.datagram_bytes_max {
+            PacketAction::Lost
+        } else {
+            PacketAction::Late(self.round_trip / 2)
+        }
+    }
+}
+
 /// A running relay. It stops when this is dropped.
 #[derive(Debug)]
-pub(super) struct Relay {
-    _running: oneshot::Sender<()>,
+#[cfg_attr(
+    not(feature = "tools"),
+    expect(dead_code, reason = "only `torture` asks for the threads")
+)]
+pub(crate) struct Relay {
+    running: oneshot::Sender<()>,
+    sending: thread::JoinHandle<()>,
+    schedule: Arc<Schedule>,
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.schedule.close();
+    }
 }
 
 impl Relay {
     /// Relays what each socket receives to its address, and the answers back.
-    pub(super) fn start(
-        link: LinkQuality,
+    pub(crate) fn start(
+        rule: impl Fn(Direction, usize) -> PacketAction + Send + Sync + 'static,
         routes: Vec<(std::net::UdpSocket, SocketAddr)>,
     ) -> io::Result<Self> {
-        let (queue, waiting) = mpsc::channel();
-        let wire = Arc::new(Wire::new(link, queue, QUEUE_BYTES_MAX));
+        let wire = Arc::new(Wire::new(Box::new(rule), QUEUE_BYTES_MAX));
+        let schedule = Arc::clone(&wire.schedule);
         let (running, stopped) = oneshot::channel();
+        let named = |name: &str| thread::Builder::new().name(name.to_owned());
+        let relay = Self {
+            running,
+            schedule: Arc::clone(&schedule),
+            sending: named("relay-send").spawn(move || schedule.send_when_due())?,
+        };
+
         let (started, outcome) = mpsc::channel();
         let receive = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -66,19 +119,26 @@ impl Relay {
                     tasks.spawn(forward(Arc::clone(&wire), Socket::new(socket)?, target));
                 }
                 let _ = started.send(());
-                let _ = stopped.await;
+                tokio::select! {
+                    _ = stopped => {}
+                    Some(_) = tasks.join_next() => {}
+                }
                 Ok(())
             })
         };
-        let named = |name: &str| thread::Builder::new().name(name.to_owned());
-        named("relay-send").spawn(move || send_when_due(&waiting))?;
         let receiver = named("relay-receive").spawn(receive)?;
         if outcome.recv().is_err() {
             receiver
                 .join()
                 .unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))?;
         }
-        Ok(Self { _running: running })
+        Ok(relay)
+    }
+
+    /// Whether one of the threads has ended, which only a panic can cause.
+    #[cfg(feature = "tools")]
+    pub(crate) fn has_ended(&self) -> bool {
+        self.running.is_closed() || self.sending.is_finished()
     }
 }
 
@@ -102,7 +162,7 @@ impl Socket {
 struct Datagrams {
     bytes: Vec<u8>,
     stride: usize,
-    due: clock::Instant,
+    due: Instant,
     _space: OwnedSemaphorePermit,
 }
 
@@ -110,25 +170,25 @@ type Delivery = (Datagrams, Arc<Socket>, SocketAddr);
 
 /// What all sockets of a relay share.
 struct Wire {
-    link: LinkQuality,
-    queue: mpsc::Sender<Delivery>,
+    rule: Box<Rule>,
+    schedule: Arc<Schedule>,
     space: Arc<Semaphore>,
     buffer: Mutex<Vec<u8>>,
 }
 
 impl Wire {
-    fn new(link: LinkQuality, queue: mpsc::Sender<Delivery>, bytes_max: usize) -> Self {
-        let space = Arc::new(Semaphore::new(bytes_max));
+    fn new(rule: Box<Rule>, bytes_max: usize) -> Self {
         Self {
-            link,
-            queue,
-            space,
+            rule,
+            schedule: Arc::default(),
+            space: Arc::new(Semaphore::new(bytes_max)),
             buffer: Mutex::new(vec![0; BUFFER_BYTES]),
         }
     }
 
-    /// Waits for datagrams that are not lost, and returns them with their sender. Cancel-safe.
-    async fn receive(&self, socket: &Socket) -> (Datagrams, SocketAddr) {
+    /// Waits for datagrams that are not lost on their way to `to`, and returns them with their
+    /// sender. Cancel-safe.
+    async fn receive(&self, socket: &Socket, to: SocketAddr) -> (Vec<Datagrams>, SocketAddr) {
         let receive = || {
             let mut buffer = self.buffer.lock();
             let mut meta = [RecvMeta::default()];
@@ -139,38 +199,61 @@ impl Wire {
             )?;
             let [meta] = meta;
             let bytes = buffer.get(..meta.len).unwrap_or_default();
-            Ok(self
-                .admit(bytes, meta.stride.max(1))
-                .map(|kept| (kept, meta.addr)))
+            Ok((
+                self.admit((meta.addr, to), bytes, meta.stride.max(1)),
+                meta.addr,
+            ))
         };
         loop {
             // An error of a UDP socket concerns one datagram.
-            if let Ok(Some(received)) = socket.io.async_io(Interest::READABLE, receive).await {
-                return received;
+            if let Ok((carried, sender)) = socket.io.async_io(Interest::READABLE, receive).await
+                && !carried.is_empty()
+            {
+                return (carried, sender);
             }
         }
     }
 
-    /// The datagrams that the link carries.
-    fn admit(&self, received: &[u8], stride: usize) -> Option<Datagrams> {
-        let mut bytes = Vec::with_capacity(received.len());
+    /// The datagrams that the link carries. Neighbours that are due together stay in one buffer.
+    fn admit(&self, direction: Direction, received: &[u8], stride: usize) -> Vec<Datagrams> {
+        let now = clock::now();
+        let mut buffers: Vec<(Instant, Vec<u8>)> = Vec::new();
         for datagram in received.chunks(stride) {
-            // Each `RandomState` has other keys.
-            let lost = self.link.loss > 0.0
-                && (RandomState::new().hash_one(()) as f64) < self.link.loss * u64::MAX as f64;
-            if !lost && datagram.len() <= self.link.datagram_bytes_max {
-                bytes.extend_from_slice(datagram);
+            let (due, copies) = match (self.rule)(direction, datagram.len()) {
+                PacketAction::Lost => continue,
+                PacketAction::Passed => (now, 1),
+                PacketAction::Doubled => (now, 2),
+                PacketAction::Late(delay) => (now + delay, 1),
+                PacketAction::Queued(due) => (due, 1),
+            };
+            for _ in 0..copies {
+                match buffers.last_mut() {
+                    // Only the last datagram of a buffer may be shorter.
+                    Some((at, bytes)) if *at == due && bytes.len() % stride == 0 => {
+                        bytes.extend_from_slice(datagram);
+                    }
+                    Some(_) => buffers.push((due, datagram.to_vec())),
+                    None => {
+                        // Usually all datagrams are due together.
+                        let mut bytes = Vec::with_capacity(received.len());
+                        bytes.extend_from_slice(datagram);
+                        buffers.push((due, bytes));
+                    }
+                }
             }
         }
-        let size = u32::try_from(received.len() + BOOKKEEPING_BYTES).ok()?;
-        let space = Arc::clone(&self.space).try_acquire_many_owned(size).ok()?;
-        let due = clock::now() + self.link.round_trip / 2;
-        (!bytes.is_empty()).then_some(Datagrams {
-            bytes,
-            stride,
-            due,
-            _space: space,
-        })
+
+        let reserve = |(due, bytes): (Instant, Vec<u8>)| {
+            let size = u32::try_from(bytes.capacity() + BOOKKEEPING_BYTES).ok()?;
+            let space = Arc::clone(&self.space).try_acquire_many_owned(size).ok()?;
+            Some(Datagrams {
+                bytes,
+                stride,
+                due,
+                _space: space,
+            })
+        };
+        buffers.into_iter().filter_map(reserve).collect()
     }
 }
 
@@ -181,8 +264,9 @@ async fn forward(wire: Arc<Wire>, public: Arc<Socket>, target: SocketAddr) {
     let mut answering = JoinSet::new();
     loop {
         let (datagrams, sender) = tokio::select! {
-            received = wire.receive(&public) => received,
-            Some(Ok(idle)) = answering.join_next() => {
+            received = wire.receive(&public, target) => received,
+            Some(ended) = answering.join_next() => {
+                let Ok(idle) = ended else { return };
                 senders.remove(&idle);
                 continue;
             }
@@ -207,9 +291,7 @@ async fn forward(wire: Arc<Wire>, public: Arc<Socket>, target: SocketAddr) {
                 }
             },
         };
-        if wire.queue.send((datagrams, side, target)).is_err() {
-            return;
-        }
+        wire.schedule.add(datagrams, &side, target);
     }
 }
 
@@ -220,36 +302,87 @@ async fn answer(
     public: Arc<Socket>,
     sender: SocketAddr,
 ) -> SocketAddr {
-    while let Ok((datagrams, _)) = tokio::time::timeout(IDLE, wire.receive(&side)).await
-        && wire
-            .queue
-            .send((datagrams, Arc::clone(&public), sender))
-            .is_ok()
-    {}
+    while let Ok((datagrams, _)) = tokio::time::timeout(IDLE, wire.receive(&side, sender)).await {
+        wire.schedule.add(datagrams, &public, sender);
+    }
     sender
 }
 
-/// All datagrams have the same delay, so they are due in the order of the queue.
-fn send_when_due(waiting: &mpsc::Receiver<Delivery>) {
-    for (datagrams, socket, destination) in waiting {
-        while let Some(left) = datagrams.due.checked_duration_since(clock::now()) {
-            thread::park_timeout(left);
+/// The datagrams on their way.
+#[derive(Debug, Default)]
+struct Schedule {
+    waiting: Mutex<Waiting>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    /// By the time at which they are due, and then in the order of their arrival.
+    deliveries: BTreeMap<(Instant, u64), Delivery>,
+    arrivals: u64,
+    is_closed: bool,
+}
+
+impl Schedule {
+    fn add(&self, buffers: Vec<Datagrams>, through: &Arc<Socket>, to: SocketAddr) {
+        let mut waiting = self.waiting.lock();
+        for datagrams in buffers {
+            waiting.arrivals += 1;
+            let key = (datagrams.due, waiting.arrivals);
+            if waiting
+                .deliveries
+                .keys()
+                .next()
+                .is_none_or(|first| key < *first)
+            {
+                self.changed.notify_one();
+            }
+            waiting
+                .deliveries
+                .insert(key, (datagrams, Arc::clone(through), to));
         }
-        let stride = datagrams.stride;
-        for contents in datagrams
-            .bytes
-            .chunks(stride * socket.state.max_gso_segments())
-        {
-            let segment_size = (contents.len() > stride).then_some(stride);
-            let transmit = Transmit {
-                destination,
-                ecn: None,
-                contents,
-                segment_size,
-                src_ip: None,
+    }
+
+    fn close(&self) {
+        self.waiting.lock().is_closed = true;
+        self.changed.notify_one();
+    }
+
+    /// Waits until a buffer is due; `None` once the relay has stopped.
+    fn next_due(&self) -> Option<Delivery> {
+        let mut waiting = self.waiting.lock();
+        while !waiting.is_closed {
+            let Some(first) = waiting.deliveries.first_entry() else {
+                self.changed.wait(&mut waiting);
+                continue;
             };
-            // If this fails, the datagrams are lost, as on any network.
-            let _ = socket.state.try_send((&socket.io).into(), &transmit);
+            let left = first.key().0.saturating_duration_since(clock::now());
+            if left.is_zero() {
+                return Some(first.remove());
+            }
+            self.changed.wait_for(&mut waiting, left);
+        }
+        None
+    }
+
+    fn send_when_due(&self) {
+        while let Some((datagrams, socket, destination)) = self.next_due() {
+            let stride = datagrams.stride;
+            for contents in datagrams
+                .bytes
+                .chunks(stride * socket.state.max_gso_segments())
+            {
+                let segment_size = (contents.len() > stride).then_some(stride);
+                let transmit = Transmit {
+                    destination,
+                    ecn: None,
+                    contents,
+                    segment_size,
+                    src_ip: None,
+                };
+                // If this fails, the datagrams are lost, as on any network.
+                let _ = socket.state.try_send((&socket.io).into(), &transmit);
+            }
         }
     }
 }
@@ -264,10 +397,47 @@ mod tests {
         datagram_bytes_max: 100,
     };
 
+    fn admit(wire: &Wire, bytes: usize, stride: usize) -> Vec<Datagrams> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+        wire.admit((address, address), &vec![0; bytes], stride)
+    }
+
     fn carried(link: LinkQuality, bytes: usize, stride: usize) -> usize {
-        let wire = Wire::new(link, mpsc::channel().0, QUEUE_BYTES_MAX);
-        wire.admit(&vec![0; bytes], stride)
-            .map_or(0, |kept| kept.bytes.len())
+        let wire = Wire::new(
+            Box::new(move |_, bytes| link.action(bytes)),
+            QUEUE_BYTES_MAX,
+        );
+        admit(&wire, bytes, stride)
+            .iter()
+            .map(|kept| kept.bytes.len())
+            .sum()
+    }
+
+    #[test]
+    fn copy_of_a_short_datagram_begins_another_buffer() {
+        let wire = Wire::new(Box::new(|_, _| PacketAction::Doubled), QUEUE_BYTES_MAX);
+
+        let buffers = admit(&wire, 130, 100);
+
+        let sizes: Vec<_> = buffers.iter().map(|kept| kept.bytes.len()).collect();
+        assert_eq!(sizes, [100 + 100 + 30, 30]);
+    }
+
+    #[test]
+    fn datagram_overtakes_one_that_is_late() {
+        let bind = || std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let (client, public, server) = (bind(), bind(), bind());
+        let address = public.local_addr().unwrap();
+        let rule = |_, bytes| match bytes {
+            1 => PacketAction::Late(quorate_tests::PATIENCE),
+            _ => PacketAction::Passed,
+        };
+        let _relay = Relay::start(rule, vec![(public, server.local_addr().unwrap())]).unwrap();
+
+        client.send_to(&[0; 1], address).unwrap();
+        client.send_to(&[0; 2], address).unwrap();
+
+        assert_eq!(server.recv(&mut [0; 8]).unwrap(), 2);
     }
 
     #[test]
@@ -285,11 +455,14 @@ mod tests {
 
     #[test]
     fn full_queue_drops_datagrams() {
-        let wire = Wire::new(LINK, mpsc::channel().0, 2 * BOOKKEEPING_BYTES + 100);
-        let first = wire.admit(&[0; 100], 100).unwrap();
-        assert!(wire.admit(&[0], 1).is_none());
+        let wire = Wire::new(
+            Box::new(|_, _| PacketAction::Passed),
+            2 * BOOKKEEPING_BYTES + 100,
+        );
+        let first = admit(&wire, 100, 100);
+        assert!(admit(&wire, 1, 1).is_empty());
         drop(first);
-        assert!(wire.admit(&[0], 1).is_some());
+        assert!(!admit(&wire, 1, 1).is_empty());
     }
 
     #[test]
@@ -297,7 +470,8 @@ mod tests {
         let bind = || std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let (client, public, server) = (bind(), bind(), bind());
         let address = public.local_addr().unwrap();
-        let _relay = Relay::start(LINK, vec![(public, server.local_addr().unwrap())]).unwrap();
+        let rule = |_, bytes| LINK.action(bytes);
+        let _relay = Relay::start(rule, vec![(public, server.local_addr().unwrap())]).unwrap();
         let mut buffer = [0; 8];
         let sent = clock::now();
         client.send_to(b"question", address).unwrap();

@@ -1,47 +1,30 @@
 //! A network between the brokers of a local cluster, relayed by this process so that faults can be
 //! injected.
 //!
-//! Every broker advertises a proxy address of this process. Packets to it are relayed to the
-//! address at which the broker listens, through one socket per sender, so that answers take the
-//! same way back. Each direction of each link can drop, duplicate and delay packets, and the
-//! links to one broker can share a rate. This needs no privileges.
+//! Every broker advertises a proxy address, from which a [`Relay`] passes packets to the address at
+//! which the broker listens. Each direction of each link can drop, duplicate and delay packets, and
+//! the links to one broker can share a rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_net::platform::enlarge_buffers;
-use tokio::net::UdpSocket;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 
 use crate::failure::Failure;
 use crate::local::free_ports::{FreePorts, PortUse};
+use crate::local::links::NETWORK_DATAGRAM_BYTES;
 use crate::local::ports::ClusterPorts;
+use crate::local::relay::{Direction, PacketAction, Relay};
 use crate::local::{BrokerProcess, Layout};
 use crate::process::clock;
-use crate::process::clock::Instant;
 use crate::tools::random::Random;
 use crate::tools::torture::slow_link::{Bottleneck, LinkTraffic, SlowLink};
 
-/// The largest UDP packet.
-const PACKET_BYTES_MAX: usize = 65_536;
-/// The relay shares its thread with the clients of the test. What arrives while that thread is busy
-/// must fit, or the kernel would add losses that no fault has asked for.
-const SOCKET_BUFFER_BYTES: u64 = 8 << 20;
-/// The most delayed packets per socket; further ones are dropped.
-const LATE_MAX: usize = 4096;
-/// The most packets in front of a slow link; further ones are dropped. Below 200 MB/s, its limit of
-/// time is reached first.
-const QUEUED_MAX: usize = 16_384;
 /// The longest delay of a packet; many other packets overtake it.
 const LATE_BY: Duration = Duration::from_millis(60);
-/// The largest datagram that brokers use, as on ordinary networks. The relay receives single
-/// datagrams.
-const DATAGRAM_BYTES: &str = "1452";
 
 /// Probabilities of packet faults on all links, in percent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,32 +35,12 @@ pub(crate) struct PacketFaults {
 }
 
 /// The injected faults.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct NetworkFaults {
     /// Blocked directions of links: from, to.
     cut: BTreeSet<(u16, u16)>,
     packet_faults: PacketFaults,
-    /// Shared by all relays.
-    bottleneck: Option<Arc<Mutex<Bottleneck>>>,
-}
-
-/// What the relay does with a packet.
-#[derive(Debug, PartialEq, Eq)]
-enum PacketAction {
-    Lost,
-    Passed,
-    Doubled,
-    Late(Duration),
-    /// It waits in front of a slow link until then.
-    Queued(Instant),
-}
-
-/// A packet in front of a slow link.
-#[derive(Debug)]
-struct QueuedPacket {
-    due: Instant,
-    route: Route,
-    bytes: Vec<u8>,
+    bottleneck: Option<Bottleneck>,
 }
 
 /// The relayed network. It stops when this is dropped.
@@ -88,37 +51,49 @@ pub(crate) struct Network {
     _listener_ports: FreePorts,
     /// The address that each broker advertises.
     proxies: BTreeMap<u16, SocketAddr>,
-    faults: watch::Sender<NetworkFaults>,
-    queue: mpsc::Sender<QueuedPacket>,
-    relays: JoinSet<io::Error>,
+    faults: Arc<Mutex<NetworkFaults>>,
+    relay: Relay,
+}
+
+fn relay_failure(error: io::Error) -> Failure {
+    Failure::system("cannot relay packets between brokers", &error)
 }
 
 impl Network {
     /// Opens the proxy addresses that the brokers advertise.
     pub(crate) fn open(ports: &ClusterPorts, seed: u64) -> Result<Self, Failure> {
-        let failed = |error| Failure::system("cannot relay packets between brokers", &error);
         let mut free = FreePorts::default();
-        let listener = |id| Ok((id, (Ipv4Addr::LOCALHOST, free.take(PortUse::Udp)?).into()));
-        let (queue, queued) = mpsc::channel(QUEUED_MAX);
-        let mut network = Self {
-            listener: ports.ids().map(listener).collect::<Result<_, Failure>>()?,
-            _listener_ports: free,
-            proxies: BTreeMap::new(),
-            faults: watch::Sender::new(NetworkFaults::default()),
-            queue,
-            relays: JoinSet::new(),
-        };
-        for (id, listener) in network.listener.clone() {
-            let proxy = ports.peer_address(id);
-            let proxy = bind(&proxy).map_err(failed)?;
-            network
-                .proxies
-                .insert(id, proxy.local_addr().map_err(failed)?);
-            let opened = network.serve(id, listener, Arc::new(proxy), seed);
-            opened.map_err(failed)?;
+        let mut listener = BTreeMap::new();
+        let mut proxies = BTreeMap::new();
+        let mut routes = Vec::new();
+        for id in ports.ids() {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free.take(PortUse::Udp)?));
+            let proxy = UdpSocket::bind(ports.peer_address(id)).map_err(relay_failure)?;
+            listener.insert(id, address);
+            proxies.insert(id, proxy.local_addr().map_err(relay_failure)?);
+            routes.push((proxy, address));
         }
-        network.relays.spawn(pass_when_due(queued));
-        Ok(network)
+
+        let faults = Arc::<Mutex<NetworkFaults>>::default();
+        let injected = Arc::clone(&faults);
+        let ids: BTreeMap<_, _> = listener.iter().map(|(id, at)| (*at, *id)).collect();
+        let random = Mutex::new(Random::new(seed));
+        let rule = move |(from, to): Direction, bytes| match (ids.get(&from), ids.get(&to)) {
+            (Some(from), Some(to)) if from != to => {
+                injected
+                    .lock()
+                    .action((*from, *to), bytes, &mut random.lock())
+            }
+            _ => PacketAction::Lost,
+        };
+
+        Ok(Self {
+            listener,
+            _listener_ports: free,
+            proxies,
+            faults,
+            relay: Relay::start(rule, routes).map_err(relay_failure)?,
+        })
     }
 
     /// All brokers of a layout, not started, that reach each other through this network.
@@ -138,7 +113,10 @@ impl Network {
         let settings = [
             ("listeners.peer", text(self.listener.get(&id))),
             ("listeners.advertise_peer", text(self.proxies.get(&id))),
-            ("limits.datagram_bytes_max", DATAGRAM_BYTES.to_owned()),
+            (
+                "limits.datagram_bytes_max",
+                NETWORK_DATAGRAM_BYTES.to_string(),
+            ),
         ];
         settings
             .map(|(key, value)| (key.to_owned(), value))
@@ -147,188 +125,48 @@ impl Network {
 
     /// Drops all packets from one broker to another; the other direction does not change.
     pub(crate) fn cut(&self, from: u16, to: u16) {
-        self.faults.send_modify(|faults| {
-            faults.cut.insert((from, to));
-        });
+        self.faults.lock().cut.insert((from, to));
     }
 
     /// Sets the packet faults on all links.
     pub(crate) fn packet_faults(&self, packet_faults: PacketFaults) {
-        self.faults
-            .send_modify(|faults| faults.packet_faults = packet_faults);
+        self.faults.lock().packet_faults = packet_faults;
     }
 
     /// Undoes every [`cut`](Self::cut).
     pub(crate) fn reconnect(&self) {
-        self.faults.send_modify(|faults| faults.cut.clear());
+        self.faults.lock().cut.clear();
     }
 
     /// Limits the rate of the packets to one broker.
     pub(super) fn slow_down(&self, link: SlowLink) {
-        let bottleneck = Arc::new(Mutex::new(Bottleneck::new(link, clock::now())));
-        self.faults
-            .send_modify(|faults| faults.bottleneck = Some(bottleneck));
+        self.faults.lock().bottleneck = Some(Bottleneck::new(link, clock::now()));
     }
 
     /// Removes that limit, and returns what has arrived at it.
     pub(super) fn speed_up(&self) -> LinkTraffic {
-        let mut removed = None;
-        self.faults
-            .send_modify(|faults| removed = faults.bottleneck.take());
-        removed.map_or_else(LinkTraffic::default, |bottleneck| bottleneck.lock().traffic)
+        let removed = self.faults.lock().bottleneck.take();
+        removed.map_or_else(LinkTraffic::default, |bottleneck| bottleneck.traffic)
     }
 
     /// The error of a relay that has ended. The results of the test are invalid then.
-    pub(crate) fn broken(&mut self) -> Option<Failure> {
-        let ended = self.relays.try_join_next()?;
-        let error = ended.unwrap_or_else(io::Error::other);
-        Some(Failure::system(
-            "cannot relay packets between brokers",
-            &error,
-        ))
-    }
-
-    /// Relays packets from the other brokers to this one, and its answers.
-    fn serve(
-        &mut self,
-        id: u16,
-        listener: SocketAddr,
-        proxy: Arc<UdpSocket>,
-        seed: u64,
-    ) -> io::Result<()> {
-        let mut routes = BTreeMap::new();
-        for (other, address) in self.listener.clone() {
-            if other == id {
-                continue;
-            }
-            let side = Arc::new(bind((Ipv4Addr::LOCALHOST, 0))?);
-            let there = Route::new((other, id), &side, listener);
-            let back = Route::new((id, other), &proxy, address);
-            routes.insert(address, there);
-            self.relay(side, BTreeMap::from([(listener, back)]), seed);
-        }
-        self.relay(proxy, routes, seed);
-        Ok(())
-    }
-
-    fn relay(&mut self, socket: Arc<UdpSocket>, routes: BTreeMap<SocketAddr, Route>, seed: u64) {
-        let number = self.relays.len() as u64;
-        let relay = Relay {
-            socket,
-            routes,
-            faults: self.faults.subscribe(),
-            queue: self.queue.clone(),
-            random: Random::new(seed ^ (number << 48)),
-        };
-        self.relays.spawn(relay.run());
-    }
-}
-
-fn bind(address: impl ToSocketAddrs) -> io::Result<UdpSocket> {
-    let socket = std::net::UdpSocket::bind(address)?;
-    enlarge_buffers(&socket, SOCKET_BUFFER_BYTES)?;
-    socket.set_nonblocking(true)?;
-    UdpSocket::from_std(socket)
-}
-
-/// The destination for the packets of one sender.
-#[derive(Clone, Debug)]
-struct Route {
-    link: (u16, u16),
-    through: Arc<UdpSocket>,
-    to: SocketAddr,
-}
-
-impl Route {
-    fn new(link: (u16, u16), through: &Arc<UdpSocket>, to: SocketAddr) -> Self {
-        let through = Arc::clone(through);
-        Self { link, through, to }
-    }
-
-    /// Sends a packet. If this fails, the packet is lost, as on any network.
-    async fn pass(&self, packet: &[u8]) {
-        let _ = self.through.send_to(packet, self.to).await;
-    }
-}
-
-/// One task sends all packets of a slow link, so that they keep their order.
-async fn pass_when_due(mut queued: mpsc::Receiver<QueuedPacket>) -> io::Error {
-    while let Some(packet) = queued.recv().await {
-        // A timer would round each wait up to a millisecond.
-        if packet.due > clock::now() {
-            tokio::time::sleep_until(packet.due).await;
-        }
-        packet.route.pass(&packet.bytes).await;
-    }
-    io::Error::other("the queue of the slow links was closed")
-}
-
-/// Relays the packets that one socket receives.
-struct Relay {
-    socket: Arc<UdpSocket>,
-    /// Routes by sender. Packets of other senders are ignored.
-    routes: BTreeMap<SocketAddr, Route>,
-    faults: watch::Receiver<NetworkFaults>,
-    queue: mpsc::Sender<QueuedPacket>,
-    random: Random,
-}
-
-impl Relay {
-    async fn run(mut self) -> io::Error {
-        let mut buffer = vec![0; PACKET_BYTES_MAX];
-        let mut late = JoinSet::new();
-        loop {
-            let received = tokio::select! {
-                received = self.socket.recv_from(&mut buffer) => received,
-                Some(_) = late.join_next() => continue,
-            };
-            let (length, sender) = match received {
-                Ok(received) => received,
-                Err(error) => return error,
-            };
-            let (Some(route), Some(packet)) = (self.routes.get(&sender), buffer.get(..length))
-            else {
-                continue;
-            };
-            let action = self
-                .faults
-                .borrow()
-                .action(route.link, length, &mut self.random);
-            match action {
-                PacketAction::Lost => continue,
-                PacketAction::Late(_) if late.len() >= LATE_MAX => continue,
-                PacketAction::Late(by) => {
-                    let (route, packet) = (route.clone(), packet.to_vec());
-                    late.spawn(async move {
-                        tokio::time::sleep(by).await;
-                        route.pass(&packet).await;
-                    });
-                    continue;
-                }
-                PacketAction::Queued(due) => {
-                    let (route, bytes) = (route.clone(), packet.to_vec());
-                    let _ = self.queue.try_send(QueuedPacket { due, route, bytes });
-                    continue;
-                }
-                PacketAction::Doubled => route.pass(packet).await,
-                PacketAction::Passed => {}
-            }
-            route.pass(packet).await;
-        }
+    pub(crate) fn broken(&self) -> Option<Failure> {
+        let ended = || relay_failure(io::Error::other("a thread of the relay has ended"));
+        self.relay.has_ended().then(ended)
     }
 }
 
 impl NetworkFaults {
-    fn action(&self, link: (u16, u16), bytes: usize, random: &mut Random) -> PacketAction {
+    fn action(&mut self, link: (u16, u16), bytes: usize, random: &mut Random) -> PacketAction {
         let PacketFaults {
             lost,
             doubled,
             late,
         } = self.packet_faults;
-        let bottleneck = self.bottleneck.as_ref().map(|shared| shared.lock());
+        let bottleneck = self.bottleneck.as_mut();
         if self.cut.contains(&link) || random.percent(lost) {
             PacketAction::Lost
-        } else if let Some(mut slow) = bottleneck.filter(|slow| slow.link.broker == link.1) {
+        } else if let Some(slow) = bottleneck.filter(|slow| slow.link.broker == link.1) {
             let due = slow.admit(bytes, clock::now());
             due.map_or(PacketAction::Lost, PacketAction::Queued)
         } else if random.percent(late) {
@@ -343,6 +181,8 @@ impl NetworkFaults {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::UdpSocket;
+
     use super::*;
 
     #[test]
@@ -380,7 +220,10 @@ mod tests {
         const PACKETS: usize = 140;
         let network = three_brokers();
         let one = std::net::UdpSocket::bind(network.listener[&1]).unwrap();
-        let two = bind(network.listener[&2]).unwrap();
+        let two = std::net::UdpSocket::bind(network.listener[&2]).unwrap();
+        quorate_net::platform::enlarge_buffers(&two, 8 << 20).unwrap();
+        two.set_nonblocking(true).unwrap();
+        let two = UdpSocket::from_std(two).unwrap();
         let mut packet = [0; 1452];
         for _ in 0..PACKETS {
             one.send_to(&packet, network.proxies[&2]).unwrap();
@@ -402,7 +245,7 @@ mod tests {
         });
         network.cut(1, 2);
         network.reconnect();
-        let action = |link| (network.faults.borrow()).action(link, 1, &mut Random::new(1));
+        let action = |link| network.faults.lock().action(link, 1, &mut Random::new(1));
         assert_eq!(action((2, 1)), PacketAction::Passed);
         let (begin, mut buffer) = (clock::now(), [0; 1000]);
         for number in 0..20 {

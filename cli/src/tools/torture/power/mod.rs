@@ -269,8 +269,7 @@ impl PowerSupply {
         Ok(())
     }
 
-    /// Works on these disks at the same time, in other threads: this one relays the packets of the
-    /// running brokers.
+    /// Works on these disks at the same time, in other threads: this one runs the clients.
     async fn on_disks(
         &mut self,
         ids: &[u16],
