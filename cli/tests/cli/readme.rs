@@ -1,5 +1,5 @@
-//! Runs the program of README.md and the commands of docs/start.md with a cluster on the default
-//! ports.
+//! Runs the program and the commands of README.md, and the commands of docs/start.md, with a
+//! cluster on the default ports.
 //!
 //! The cluster runs in its own network namespace, so that its ports are free.
 
@@ -101,6 +101,20 @@ fn readme_program_connects_without_configuration() {
         ran.stdout
     );
     assert!(ran.stdout.contains("duplicate: true"), "{}", ran.stdout);
+}
+
+#[quorate_tests::test]
+fn readme_commands_print_what_the_page_shows() {
+    let page = readme();
+    let steps = steps::commands(&page);
+    let name = "readme::readme_commands_print_what_the_page_shows";
+    let Some(ran) = develop(name, 3, &steps::script(&steps)) else {
+        return;
+    };
+
+    assert_eq!(ran.code, 0, "{}\n{}", ran.stdout, ran.stderr);
+    let transcript = steps::compare_outputs(&steps, &ran.stdout).unwrap();
+    assert!(transcript.contains("$ quorate sub "), "{transcript}");
 }
 
 #[quorate_tests::test]

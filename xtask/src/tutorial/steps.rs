@@ -18,8 +18,15 @@ pub(crate) struct TutorialStep<'a> {
     shown: Vec<&'a str>,
 }
 
-/// The commands of all `console` blocks of a page, in order.
+/// The commands of the tutorial.
 pub(crate) fn parse(page: &str) -> Vec<TutorialStep<'_>> {
+    let steps = commands(page);
+    assert!(steps.len() > 10, "the tutorial has hardly any command");
+    steps
+}
+
+/// The commands of all `console` blocks of a page, in order.
+pub(crate) fn commands(page: &str) -> Vec<TutorialStep<'_>> {
     let mut steps = Vec::new();
     for rest in page.split("```console\n").skip(1) {
         let block = rest.lines().take_while(|line| !line.starts_with("```"));
@@ -32,7 +39,6 @@ pub(crate) fn parse(page: &str) -> Vec<TutorialStep<'_>> {
             }
         }
     }
-    assert!(steps.len() > 10, "the tutorial has hardly any command");
     steps
 }
 
@@ -46,19 +52,27 @@ pub(crate) fn script(steps: &[TutorialStep<'_>]) -> String {
     lines.join("\n")
 }
 
-/// Compares what `quorate dev` has printed with the page. Returns the commands with their output.
+/// Compares what `quorate dev` has printed with the tutorial. Returns the commands with their
+/// output.
 pub(crate) fn compare(
     steps: &[TutorialStep<'_>],
     stdout: &str,
     stderr: &str,
 ) -> Result<String, String> {
+    let transcript = compare_outputs(steps, stdout)?;
+    if !stderr.contains("killed by signal 9") {
+        return Err(format!("no broker was killed:\n{stderr}"));
+    }
+    Ok(transcript)
+}
+
+/// Compares the output of each command with its page. Returns the commands with their output.
+pub(crate) fn compare_outputs(steps: &[TutorialStep<'_>], stdout: &str) -> Result<String, String> {
     let outputs: Vec<_> = stdout.split(SEPARATOR).skip(1).map(str::trim).collect();
     if outputs.len() != steps.len() {
         return Err(format!("not every command has run:\n{stdout}"));
     }
-    if !stderr.contains("killed by signal 9") {
-        return Err(format!("no broker was killed:\n{stderr}"));
-    }
+
     let mut transcript = Vec::new();
     for (TutorialStep { command, shown }, output) in steps.iter().zip(outputs) {
         let expected = shown.iter().copied().map(stable_words);
