@@ -422,7 +422,8 @@ impl Core {
             .with_help(format!("quorate topic create {}", name.as_str()))
     }
 
-    /// Runs a task on the client's runtime. Works from any thread.
+    /// Runs a task on the client's runtime, where it may use tokio's timers. Works from any thread,
+    /// which `tokio::spawn` does not: the caller may have no runtime.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.executor
             .spawn(self.tracker.track_future(own_task(task)));
