@@ -62,7 +62,8 @@ def setup(results: Results) -> str:
     others = [other for result in results.values() for other in result["others"].values()]
     versions = sorted({other["version"] for other in others} - {""})
     counts = sorted({result["runs"] for result in results.values()})
-    runs = "one run" if counts == [1] else f"{' or '.join(map(str, counts))} runs"
+    span = f"{counts[0]} to {counts[-1]}" if len(counts) > 1 else str(counts[0])
+    runs = "one run" if counts == [1] else f"{span} runs"
     text = f"Each row has {runs} of {common}. Other brokers: {', '.join(versions)}.\n"
     if disk := next(iter(results.values())).get("disk"):
         text += f"All replicas share one disk, which writes {disk} with a flush after each MB.\n"
