@@ -20,7 +20,7 @@ pub(crate) fn issue(server: &TestServer, role: Role, name: &str) -> Issued {
         role,
         name: name.to_owned(),
         sans: match role {
-            Role::Broker => vec!["localhost".to_owned()],
+            Role::Broker => vec!["127.0.0.1".to_owned()],
             _ => Vec::new(),
         },
         ttl: None,
