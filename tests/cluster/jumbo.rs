@@ -17,11 +17,21 @@ const ETHERNET_MAX: u16 = 1_472;
 const ABOUT_ETHERNET: RangeInclusive<u16> = 1_432..=ETHERNET_MAX;
 /// More than the probes of discovery, so most of these datagrams carry records.
 const DATAGRAMS: u64 = 30;
+const HIGHEST_PRIORITY: i32 = -20;
 
 /// `None` if this machine cannot build the network, which is reported.
 fn network(test: &str, prepare: fn(Network) -> Result<Network, String>) -> Option<Network> {
-    let built = Network::build(3).and_then(prepare);
+    let built = raise_priority()
+        .and_then(|()| Network::build(3))
+        .and_then(prepare);
     built.inspect_err(|why| could_not_run(test, why)).ok()
+}
+
+/// Lets this thread and the brokers that it starts run before other tests. A broker that waits for
+/// the CPU during its first round trips takes its peer for a distant one, and uses no jumbo frames.
+fn raise_priority() -> Result<(), String> {
+    let raised = rustix::process::setpriority_process(None, HIGHEST_PRIORITY);
+    raised.map_err(|error| format!("cannot raise the priority: {error}"))
 }
 
 /// The values of the load would shrink to a single datagram.
