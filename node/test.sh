@@ -55,10 +55,8 @@ if [ -n "$other_tree" ]; then
   compiled=$work/other/build
 fi
 
-# The tests run an example of this page, which an older release has under another name.
-docs=${other_tree:-..}/docs
-page=$docs/clients/node.md
-[ -f "$page" ] || page=$docs/guides/javascript.md
+# The tests run an example of this page.
+page=${other_tree:-..}/docs/clients/node.md
 
 cp "$compiled"/*.js "$page" "$work"
 cd "$work"

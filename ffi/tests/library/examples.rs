@@ -121,14 +121,9 @@ fn cost_prints_its_measurement() {
     );
 }
 
-/// The manual's page on C. The tree of an older release has it among the guides.
+/// The manual's page on C.
 fn manual() -> PathBuf {
-    let page = program_file("docs/clients/c.md");
-    if page.exists() {
-        page
-    } else {
-        program_file("docs/guides").join("c.md")
-    }
+    program_file("docs/clients/c.md")
 }
 
 /// Builds the first C program of a page.

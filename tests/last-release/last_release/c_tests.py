@@ -72,7 +72,7 @@ def _run_round_trip(new: Version, release: Path, work: Path) -> None:
 
 
 def run(new: Version, work: Path) -> None:
-    release = unpack_release(work, "ffi", "include", "README.md", "docs/guides")
+    release = unpack_release(work, "ffi", "include", "README.md", "docs/clients/c.md")
     tests = _released_tests(release)
     selection = Selection("c", tests)
     built = work / "built"

@@ -17,8 +17,8 @@ RELEASED_FOR_PYTHON = (
     "python/examples",
     "python/requirements-test.txt",
     "python/README.md",
-    "docs/guides/opentelemetry.md",
-    "docs/guides/python.md",
+    "docs/guides/telemetry.md",
+    "docs/clients/python.md",
     "docs/guides/recipes.md",
 )
 
@@ -68,7 +68,7 @@ def python(new: Version, work: Path) -> None:
 
 
 def node(new: Version, work: Path) -> None:
-    release = unpack_release(work, "node", "docs/guides/javascript.md")
+    release = unpack_release(work, "node", "docs/clients/node.md")
     released = [
         name.replace("\\", "")
         for file in release.glob("node/test/*.test.ts")

@@ -300,7 +300,7 @@ fn image(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(allowed) {
         Ok(text.to_owned())
     } else {
-        Err("expected an image such as registry.example.com/quorate:0.8.0".to_owned())
+        Err("expected an image such as registry.example.com/quorate:0.9.0".to_owned())
     }
 }
 
