@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 import signal
 import subprocess
 import sys
@@ -200,3 +201,58 @@ with blocking.Client() as one, blocking.Client() as other:
 def test_greenlets_of_gevent_see_no_event_loop(topic: str) -> None:
     output = subprocess.check_output([sys.executable, "-c", _UNDER_GEVENT, topic], timeout=50)
     assert output == b"apples None\n"
+
+
+_BACKLOG_UNDER_GEVENT = """
+from gevent import monkey; monkey.patch_all()
+import collections, itertools, json, sys, gevent
+from quorate import blocking
+
+topic = sys.argv[1]
+block = monkey.get_original("time", "sleep")
+steps = collections.Counter()
+events = []
+
+def note_turns():
+    while True:
+        gevent.sleep(0.001)
+        events.append("turn")
+
+def step(way):
+    steps[way] += 1
+    # A new member still waits for its first records, which gives other greenlets their turns.
+    if steps[way] > 170:
+        # The work, which takes longer than a time slice.
+        block(0.011)
+        events.append(way)
+    return steps[way] == 180
+
+with blocking.Client() as client:
+    gevent.spawn(note_turns)
+    with client.group(f"{topic}-run", [topic]) as group:
+        group.run(lambda _: group.stop() if step("run") else None)
+    with client.group(f"{topic}-loop", [topic]) as group:
+        any(record.ack() and step("group") for record in group)
+    with client.group(f"{topic}-batches", [topic]) as group:
+        any(record.ack() and step("group batches") for (record,) in group.batches(1))
+    with client.subscribe(topic, start="earliest") as subscription:
+        any(step("subscription") for _ in subscription)
+        any(step("subscription batches") for _ in subscription.batches(1))
+
+print(json.dumps([[way, len(list(row))] for way, row in itertools.groupby(events)]))
+"""
+
+
+def test_loops_over_a_backlog_let_other_greenlets_run(client: blocking.Client, topic: str) -> None:
+    ways = {"run", "group", "group batches", "subscription", "subscription batches"}
+    # The hub may resume the loop before it fires the timer of the other greenlet.
+    steps_in_a_row_max = 2
+    client.admin.create_topic(topic, partitions=1)
+    with client.producer(topic) as producer:
+        producer.send_many(["job"] * 500)
+
+    program = [sys.executable, "-c", _BACKLOG_UNDER_GEVENT, topic]
+    rows = json.loads(subprocess.check_output(program, timeout=50))
+
+    assert {way for way, _ in rows} == {*ways, "turn"}
+    assert {way for way, steps in rows if steps > steps_in_a_row_max} <= {"turn"}

@@ -33,7 +33,7 @@ from quorate._library import quick
 from quorate._log import logger
 from quorate._poller import Poller
 from quorate._record_series import PartitionLocks, RecordSeries
-from quorate._time_slice import TimeSlice
+from quorate._time_slice import GreenletSlice, TimeSlice
 from quorate._unanswered import nack_if_skipped, record_of_failure
 
 Handler = Callable[[GroupRecord], Union[Awaitable[object], object]]
@@ -295,13 +295,11 @@ class Group(ClientResource):
         async def handle_series(series: RecordSeries[GroupRecord]) -> None:
             for record in series:
                 await _handlers.in_own_context(handle_one(record))
-                if monotonic() >= self._slice.end:
-                    return
 
         parallel = _arguments.count(parallel, "parallel")
         locks = PartitionLocks(asyncio.Lock)
         handle_one = handle_in_order if await self._needs_locks(parallel) else handle
-        await self._run(GroupRecord, handle_series, self._notify, parallel, ending)
+        await self._run(GroupRecord, handle_series, self._notify, parallel, ending, self._slice)
 
     async def _needs_locks(self, parallel: int) -> bool:
         await self._ensure_open()
@@ -314,6 +312,7 @@ class Group(ClientResource):
         notify: Callable[[PendingBatch], Awaitable[None]],
         parallel: int,
         ending: asyncio.Event,
+        time_slice: TimeSlice | GreenletSlice,
     ) -> None:
         """If `handle` or `notify` raises, stops the member and re-raises when all workers end."""
 
@@ -324,7 +323,9 @@ class Group(ClientResource):
             if not batch.unanswered:
                 await notify(batch)
                 return
-            with closing(RecordSeries(batch, kind, may_go_on, is_alone=parallel == 1)) as series:
+
+            series = RecordSeries(batch, kind, may_go_on, time_slice, is_alone=parallel == 1)
+            with closing(series):
                 await handle(series)
 
         async def work() -> None:

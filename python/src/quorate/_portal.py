@@ -10,9 +10,11 @@ import threading
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
+from time import monotonic
 from typing import Any, Callable, TypeVar
 
 from quorate import _errors
+from quorate._time_slice import GreenletSlice
 
 T = TypeVar("T")
 
@@ -22,7 +24,9 @@ class Portal:
 
     def __init__(self) -> None:
         self._process = os.getpid()
-        self.loop = _greenlet_loop() if "greenlet" in sys.modules else asyncio.new_event_loop()
+        self.slice = GreenletSlice()
+        may_be_patched = "greenlet" in sys.modules
+        self.loop = _greenlet_loop(self.slice) if may_be_patched else asyncio.new_event_loop()
         # A daemon: the interpreter does not wait for a loop that was never stopped.
         self._thread = threading.Thread(
             target=_run, args=(self.loop,), name="quorate-loop", daemon=True
@@ -48,6 +52,13 @@ class Portal:
         except BaseException:
             running.cancel()
             raise
+
+    def give_turn(self) -> None:
+        """Precedes a step that may not wait. Lets other greenlets run if the slice is used up."""
+        if monotonic() >= self.slice.end:
+            # Records that have arrived stay available after the client has closed.
+            with suppress(_errors.ClosedError):
+                self.call(asyncio.sleep(0))
 
     def soon(self, call: Callable[[], object]) -> None:
         """Calls a function in the loop, without waiting. Does nothing if the loop has ended."""
@@ -77,7 +88,7 @@ def result(running: Future[T]) -> T:
         raise _errors.closed("client") from None
 
 
-def _greenlet_loop() -> asyncio.AbstractEventLoop:
+def _greenlet_loop(time_slice: GreenletSlice) -> asyncio.AbstractEventLoop:
     """A loop that counts as running only while it does not wait.
 
     With the patches of gevent, its thread is a greenlet in the program's own thread. The others
@@ -94,6 +105,7 @@ def _greenlet_loop() -> asyncio.AbstractEventLoop:
             return select(timeout)
         finally:
             asyncio._set_running_loop(running)
+            time_slice.note_turn()
 
     selector.select = select_outside_loop  # type: ignore[method-assign]
     return asyncio.SelectorEventLoop(selector)

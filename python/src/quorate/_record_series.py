@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from time import monotonic
 from typing import Callable, Generic, TypeVar
 
 from quorate._group_record import GroupRecord, PendingBatch, R
+from quorate._time_slice import GreenletSlice, TimeSlice
 
 L = TypeVar("L")
 
@@ -13,15 +15,23 @@ L = TypeVar("L")
 class RecordSeries(Generic[R]):
     """The record of a batch, and after each answer the next one that has arrived.
 
-    Advancing the batch takes one call of the library, and needs no turn of the event loop.
+    Advancing the batch takes one call of the library, and needs no turn of the event loop. So the
+    series ends with the time slice, or a backlog would stop all other tasks or greenlets.
     """
 
     def __init__(
-        self, batch: PendingBatch, kind: type[R], may_go_on: Callable[[], bool], *, is_alone: bool
+        self,
+        batch: PendingBatch,
+        kind: type[R],
+        may_go_on: Callable[[], bool],
+        time_slice: TimeSlice | GreenletSlice,
+        *,
+        is_alone: bool,
     ) -> None:
         self._batch = batch
         self._kind = kind
         self._may_go_on = may_go_on
+        self._slice = time_slice
         self._is_alone = is_alone
         (self._latest,) = batch.records(kind)
 
@@ -36,7 +46,8 @@ class RecordSeries(Generic[R]):
             yield record
 
             goes_on = batch.is_kept and not batch.unanswered and self._may_go_on()
-            record = batch.advance(self._kind) if goes_on else None
+            has_time = monotonic() < self._slice.end
+            record = batch.advance(self._kind) if goes_on and has_time else None
 
     def close(self) -> None:
         """Gives a record back whose handler was cancelled or interrupted, or has not started."""

@@ -1,8 +1,10 @@
-"""Gives the event loop a turn while a program always finds more work without waiting."""
+"""Gives other tasks or greenlets a turn while a program always finds more work without waiting."""
 
 from __future__ import annotations
 
 import asyncio
+import math
+import threading
 from time import monotonic
 
 # How long signals, timers and other tasks wait, beyond the step that is running.
@@ -52,3 +54,18 @@ class TimeSlice:
         if self._turn is not None:
             self._turn.set()
             self._turn = None
+
+
+class GreenletSlice:
+    """The slice of a blocking client. With real threads it has no end, since they need no turns."""
+
+    __slots__ = ("_thread", "end")
+
+    def __init__(self) -> None:
+        self.end = math.inf
+        self._thread = threading.get_native_id()
+
+    def note_turn(self) -> None:
+        """Called by the client's event loop after each wait, in which other greenlets could run."""
+        if threading.get_native_id() == self._thread:
+            self.end = monotonic() + _SLICE_SECONDS

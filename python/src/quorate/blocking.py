@@ -316,6 +316,8 @@ class Subscription(_Resource):
         """The next record, or None at the end; see `quorate.Subscription.next`."""
         limit = None if timeout is None else _arguments.time_limit(timeout)
         self._inner._refuse_if_inherited()
+        self._portal.give_turn()
+
         while True:
             try:
                 return self._prefetched.pop()
@@ -332,6 +334,8 @@ class Subscription(_Resource):
 
         def step() -> list[Record] | None:
             self._inner._refuse_if_inherited()
+            self._portal.give_turn()
+
             records = _subscription.pop_up_to(self._prefetched, count)
             return records or self._call(self._inner._take(count, None)) or None
 
@@ -569,7 +573,9 @@ class Group(_Resource):
                     context.copy().run(handle_one, record)
 
             handling, notifying = in_thread(handle_series), in_thread(self._notify)
-            await self._inner._run(GroupRecord, handling, notifying, parallel, asyncio.Event())
+            await self._inner._run(
+                GroupRecord, handling, notifying, parallel, asyncio.Event(), self._portal.slice
+            )
 
         with closing(HandlerThreads()) as threads:
             running = self._portal.start(run())
@@ -610,6 +616,8 @@ class _Iteration(_group.RecordLoop[GroupRecord]):
     def __next__(self) -> GroupRecord:
         if any(record._batch.unanswered for record in self._latest[:]):
             self._leave_unanswered(sys._getframe(1))
+        self._blocking._portal.give_turn()
+
         record = self._advance() or self._keep(next(self._blocking))
         record._portal = self._blocking._portal
         return record
