@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import NamedTuple
 
 import pytest
@@ -191,5 +191,55 @@ def test_refused_atomic_batch_fails_no_helper(topic: str) -> None:
                 await producer.publish_atomic(["without an id", quorate.Message("with", id=1)])
 
             assert not await _fails_in_helper(producer.flush)
+
+    asyncio.run(main())
+
+
+async def _catch_send(producer: quorate.Producer) -> None:
+    assert await _fails(lambda: producer.send("lost", partition=_MISSING))
+
+
+async def _catch_send_many(producer: quorate.Producer) -> None:
+    assert await _fails(lambda: producer.send_many([quorate.Message("lost", partition=_MISSING)]))
+
+
+async def _catch_one_of_two(producer: quorate.Producer) -> None:
+    await _catch_send(producer)
+    producer.send("lost", partition=_MISSING).cancel()
+
+
+async def _interrupt_send_many(producer: quorate.Producer) -> None:
+    def messages() -> Iterator[quorate.Message]:
+        yield quorate.Message("lost", partition=_MISSING)
+        raise LookupError
+
+    with pytest.raises(LookupError):
+        await producer.send_many(messages())
+
+
+@pytest.mark.parametrize(
+    ("lose", "is_caught"),
+    [
+        (_catch_send, True),
+        (_catch_send_many, True),
+        (_catch_one_of_two, False),
+        (_interrupt_send_many, False),
+    ],
+)
+def test_tasks_with_own_messages_hear_only_what_their_creator_has_not_caught(
+    topic: str, lose: Callable[[quorate.Producer], Awaitable[None]], is_caught: bool
+) -> None:
+    async def main() -> None:
+        async def request() -> bool:
+            producer.send("stored").cancel()
+            return await _fails(producer.flush)
+
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            await lose(producer)
+            assert await _fails_in_unrelated_task(producer.flush)
+
+            assert set(await asyncio.gather(request(), request())) == {not is_caught}
+            # A helper that only flushes does so for its creator.
+            assert await _fails_in_helper(producer.flush) == is_caught
 
     asyncio.run(main())

@@ -308,8 +308,10 @@ class Producer(ClientResource):
         """Leaves the failures of a call that returns no results to `flush` and `close`."""
         for batch in batches:
             batch.is_detached = True
-            if not self._closed:
-                self._abandoned += sum(isinstance(result, Error) for result in batch.results)
+            failed = sum(isinstance(result, Error) for result in batch.results)
+            if failed and not self._closed:
+                self._abandoned += failed
+                self._helpers.note_unnoticed(batch.caller_at(0))
 
     async def _results(self, batches: Iterable[BulkSend]) -> list[Receipt | Error]:
         results: list[Receipt | Error] = []
@@ -350,7 +352,8 @@ class Producer(ClientResource):
 
         A failure is raised by the next flush of the producer, and also by the next flush of each
         task or thread whose message it may concern. The first flush in a helper that such a task
-        has started raises it too. A cancelled flush does not count.
+        has started raises it too, unless the task has awaited that message and the helper has sent
+        messages of its own. A cancelled flush does not count.
         """
         self._check()
         caller = current_caller(Producer.flush.__code__)
@@ -533,7 +536,10 @@ class Producer(ClientResource):
         self._abandoned += sum(self._closed or not batch.is_awaited(at) for at in failed)
         if fails_flush:
             for at, error in failed.items():
-                self._helpers.add(batch.caller_at(at), error)
+                caller = batch.caller_at(at)
+                self._helpers.add(caller, error)
+                if not batch.is_awaited(at):
+                    self._helpers.note_unnoticed(caller)
 
         self._settle(number, index, results)
 
