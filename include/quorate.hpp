@@ -32,7 +32,8 @@ namespace quorate {
 using milliseconds = std::chrono::milliseconds;
 
 // A timeout without a limit. So is -1 ms, as in C, except in `next` and `poll`. Any other negative
-// timeout has expired, like the time until a past deadline.
+// timeout has expired, like the time until a past deadline. That time can happen to be -1 ms, so
+// pass a computed timeout as `std::max(left, 0ms)`.
 inline constexpr milliseconds for_ever = milliseconds::max();
 
 // The id of a message: a UUID in the byte order of its text.
@@ -201,7 +202,7 @@ class owned_text {
 
   bool was_sent(destination to) const {
     for (const auto &earlier : sent_) {
-      if (earlier.load(std::memory_order_relaxed) == static_cast<std::size_t>(to)) return true;
+      if (earlier.load(std::memory_order_relaxed) == entry_of(to)) return true;
     }
     return false;
   }
@@ -209,13 +210,16 @@ class owned_text {
     // Only the last entry is replaced, so that a loop over more destinations is noticed too.
     std::size_t at = 0;
     while (at + 1 < sent_.size() && sent_[at].load(std::memory_order_relaxed) != 0) at++;
-    sent_[at].store(static_cast<std::size_t>(to), std::memory_order_relaxed);
+    sent_[at].store(entry_of(to), std::memory_order_relaxed);
   }
 
   const std::string bytes;
   bool is_from_buffer;
 
  private:
+  // A cast would get GCC's -Wuseless-cast where both types have 64 bits.
+  static std::size_t entry_of(destination to) { return to & SIZE_MAX; }
+
   // Threads may send one message at once. An entry that they overwrite only delays the warning.
   std::array<std::atomic<std::size_t>, 4> sent_{};
 };
