@@ -127,7 +127,7 @@ export class Member {
     this.#connection = connection;
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
     const leaseMs = connection.reply.lease_ms;
-    const watching = this.#watch(connection.socket, leaseMs ?? SESSION_MS);
+    const watching = this.#watch(connection.socket, silenceMaxMs(leaseMs));
     const extending = this.limits.limitMs > 0 ? this.#extendArriving(connection.socket) : undefined;
 
     try {
@@ -147,10 +147,10 @@ export class Member {
   }
 
   /**
-   * Leaves a silent gateway while half of the lease time is left. It counts its checks, so that a
-   * handler that blocks the event loop is not taken for silence.
+   * Leaves a silent gateway. It counts its checks, so that a handler that blocks the event loop is
+   * not taken for silence.
    */
-  #watch(socket: WebSocket, leaseMs: number): NodeJS.Timeout {
+  #watch(socket: WebSocket, limitMs: number): NodeJS.Timeout {
     let { bytesArrived } = socket;
     this.#silentMs = 0;
 
@@ -159,7 +159,7 @@ export class Member {
       this.#silentMs = isSilent ? this.#silentMs + SILENCE_CHECK_MS : 0;
       ({ bytesArrived } = socket);
 
-      if (this.#silentMs >= leaseMs / 2) socket.abort();
+      if (this.#silentMs >= limitMs) socket.abort();
       else if (isSilent) socket.ping();
     };
     return setInterval(look, SILENCE_CHECK_MS).unref();
@@ -415,6 +415,14 @@ export class Member {
   #warn(message: string, cause?: unknown): void {
     this.gateways.warn(`group ${this.work.group}: ${message}`, cause);
   }
+}
+
+/**
+ * Half of a lease is left for resuming its job elsewhere. A record without a lease cannot be
+ * resumed, so leaving before the end of the session would only make it run twice.
+ */
+function silenceMaxMs(leaseMs: number | undefined): number {
+  return leaseMs === undefined ? SESSION_MS : leaseMs / 2;
 }
 
 /** Cuts a reason in the middle, because its causes are at its end. */
