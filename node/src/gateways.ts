@@ -4,7 +4,7 @@ import { Failures, fromConnection, QuorateError, Refusal, textOf, UnusableGatewa
 import { Connections, type Reply } from './http.js';
 import { LoopTimer } from './loop-timer.js';
 import { checkOptions, type OrNull, type Place } from './options.js';
-import { allowListeners, defaultGateways, emitWarning, NO_GATEWAY, printWarning } from './platform.js';
+import { allowListeners, defaultGateways, emitWarning, NO_GATEWAY, printWarning, setRealTimeout } from './platform.js';
 import { readJson, type Request } from './requests.js';
 import { expiryOf } from './tokens.js';
 import { Turns } from './turns.js';
@@ -234,7 +234,7 @@ function backoffMs(rounds: number): number {
 }
 
 export async function pause(ms: number, signal?: AbortSignal): Promise<void> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, ms)));
-  await (signal ? untilAbort(elapsed, signal) : elapsed).finally(() => clearTimeout(timer));
+  let cancel: (() => void) | undefined;
+  const elapsed = new Promise<void>((resolve) => (cancel = setRealTimeout(resolve, ms)));
+  await (signal ? untilAbort(elapsed, signal) : elapsed).finally(cancel);
 }

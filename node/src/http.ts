@@ -3,6 +3,7 @@ import { Agent, request } from 'node:https';
 import { addAbortSignal } from 'node:stream';
 import type { Credentials } from './credentials.js';
 import { fromConnection } from './errors.js';
+import { outsideCaller } from './platform.js';
 import { errorOf, type Request } from './requests.js';
 
 export { chunks } from './requests.js';
@@ -37,7 +38,8 @@ export class Connections {
   }
 
   send(url: string, given: Request, signal: AbortSignal): Promise<Reply> {
-    return send(url, given, given.isStream ? this.#streams : this.#requests, signal);
+    const start = (): Promise<Reply> => send(url, given, given.isStream ? this.#streams : this.#requests, signal);
+    return given.isShared ? outsideCaller(start) : start();
   }
 }
 

@@ -55,8 +55,13 @@ export function nextTurn(): Promise<void> {
   });
 }
 
+export function setRealTimeout(callback: () => void, ms: number): () => void {
+  const timer = setTimeout(callback, ms);
+  return () => clearTimeout(timer);
+}
+
 // A page has no context of a caller, no limit of listeners, and no exit that it could report.
-export const outsideCaller = (work: () => void): void => work();
+export const captureCaller = (): (<T>(work: () => T) => T) => (work) => work();
 export const allowListeners: (signal: AbortSignal) => void = () => undefined;
 export const onExit: (callback: () => void) => undefined = () => undefined;
 export const setBackgroundTimeout = (callback: () => void, ms: number): number => setTimeout(callback, ms);

@@ -4,6 +4,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
+import * as timers from 'node:timers';
 import { types } from 'node:util';
 
 export { randomUUID } from 'node:crypto';
@@ -31,8 +32,20 @@ export function toBinary(bytes: string | Uint8Array): Binary {
   return typeof bytes === 'string' ? Buffer.from(bytes) : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
+/** Returns a function that runs work in the present asynchronous context, and so in its trace. */
+export function captureCaller(): <T>(work: () => T) => T {
+  const resource = new AsyncResource('quorate');
+  return (work) => resource.runInAsyncScope(work);
+}
+
 /** Runs work that many calls share, outside the trace of the one that starts it. */
-export const outsideCaller: (work: () => void) => void = AsyncResource.bind((work: () => void) => work());
+export const outsideCaller = captureCaller();
+
+/** A timer that also fires under the fake timers of Jest. Returns the function that cancels it. */
+export function setRealTimeout(callback: () => void, ms: number): () => void {
+  const timer = timers.setTimeout(callback, ms);
+  return () => timers.clearTimeout(timer);
+}
 
 export const allowListeners = (signal: AbortSignal): void => setMaxListeners(0, signal);
 /** A timer that does not keep the process alive. */

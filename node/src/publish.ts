@@ -6,6 +6,7 @@ import { LoopTimer } from './loop-timer.js';
 import { encode, type Message, type Trace, type Warn } from './message.js';
 import type { OpenCalls } from './open-calls.js';
 import { type OrNull, pathOf } from './options.js';
+import { captureCaller } from './platform.js';
 import { telemetry } from './telemetry.js';
 import { type Entry, type Receipt, type Sender, TopicQueue } from './topic-queue.js';
 import { Turns } from './turns.js';
@@ -108,6 +109,7 @@ export class Publisher {
 /** One call of `publish` or `publishAtomic`, until it has all receipts or has failed. */
 class PublishCall implements Sender {
   readonly entries: Entry[];
+  readonly inCaller = captureCaller();
   hasEnded = false;
   atomicWith: Entry | undefined;
   readonly #isArray: boolean;

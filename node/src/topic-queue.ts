@@ -6,7 +6,7 @@ import { Failures, fromProblem, type Problem, QuorateError, Refusal, UnusableGat
 import { type Gateways, pause, type Send } from './gateways.js';
 import { CHARACTERS_MAX } from './http.js';
 import { type Encoded, partitionOf } from './message.js';
-import { nextTurn, outsideCaller } from './platform.js';
+import { nextTurn } from './platform.js';
 import { toDate } from './records.js';
 import { readJson } from './requests.js';
 import { describeTopic } from './topics.js';
@@ -30,6 +30,8 @@ export interface Sender {
   readonly hasEnded: boolean;
   /** Only in an atomic batch: the message that chooses the partition of all. */
   readonly atomicWith: Encoded | undefined;
+  /** Runs work in the asynchronous context in which the program has made the call. */
+  readonly inCaller: <T>(work: () => T) => T;
   /** One more of its messages has a receipt. */
   stored(): void;
   fail(error: unknown): void;
@@ -60,6 +62,7 @@ const TRANSFERS_MAX = 1;
 const UNKNOWN_TOPIC = 'QRT-040A';
 
 const isOpen = (entry: Entry): boolean => !entry.receipt && !entry.sender.hasEnded;
+const isOneCall = (entries: Entry[]): boolean => entries.every(({ sender }) => sender === entries[0]?.sender);
 
 /**
  * Has one lane. If a partition without a leader holds that up, each partition gets its own, until
@@ -83,10 +86,9 @@ export class TopicQueue {
     lane.add(entry);
     if (known) return;
     this.#lanes.set(number, lane);
-    const remove = (): void => {
+    void lane.drain(() => {
       if (this.#lanes.get(number) === lane && this.#lanes.delete(number) && this.#lanes.size === 0) this.onEmpty();
-    };
-    outsideCaller(() => void lane.drain(remove));
+    });
   }
 
   /** Why these messages of a call have not been stored in time. */
@@ -172,11 +174,14 @@ class Lane {
       // Lets the program make its next calls, also those that follow from the last receipts.
       await nextTurn();
       this.#batch = this.#takeBatch();
-      if (this.#batch.length === 0) {
+      const [first] = this.#batch;
+      if (!first) {
         onEmpty();
         return;
       }
-      await this.#send();
+
+      // The program's token function and its instrumentation for HTTP read this context.
+      await first.sender.inCaller(() => this.#send());
     }
   }
 
@@ -244,8 +249,7 @@ class Lane {
     const open = this.#batch.filter(isOpen);
     const cause = error instanceof QuorateError ? error.cause : undefined;
     const isAboutAll = !(cause instanceof Refusal) || [401, 403].includes(cause.status) || cause.code === UNKNOWN_TOPIC;
-    const isOneCall = open.every(({ sender }) => sender === open[0]?.sender);
-    if (isAboutAll || open.length <= 1 || open[0]?.sender.atomicWith || (isOneCall && cause.status !== 413)) {
+    if (isAboutAll || open.length <= 1 || open[0]?.sender.atomicWith || (isOneCall(open) && cause.status !== 413)) {
       for (const { sender } of open) sender.fail(error);
       return;
     }
@@ -255,6 +259,7 @@ class Lane {
 
   async #attempt(send: Send): Promise<void> {
     if (!this.#batch.some(isOpen)) return;
+    const isShared = !isOneCall(this.#batch);
     let open: Entry[] = [];
     // Connecting may take long, and a call that ends meanwhile is reported as not applied.
     const body = (): string => {
@@ -268,7 +273,7 @@ class Lane {
     };
     let results: Result[] | undefined;
     try {
-      ({ results } = (await readJson(await send({ method: 'POST', path: this.to.path, body, isShared: true, onProgress }))) as { results?: Result[] });
+      ({ results } = (await readJson(await send({ method: 'POST', path: this.to.path, body, isShared, onProgress }))) as { results?: Result[] });
       if (results?.length !== open.length) throw new Error('the response has no receipt; is this a Quorate gateway?');
     } catch (error) {
       if (error instanceof QuorateError && error.outcome === 'not_applied') for (const entry of open) entry.undecided--;

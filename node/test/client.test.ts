@@ -416,6 +416,40 @@ test('unknown option gives one warning, and a failing onWarning ends nothing', a
   assert.match(String(await fallback), /colour.*no logger/);
 });
 
+test('request with the messages of one call is in the trace of that call', async (t) => {
+  await createTopic('traced', { partitions: 1 });
+  const caller = new AsyncLocalStorage<string>();
+  const traceOf = (digit = 'f'): string => `00-${digit.repeat(32)}-${'6'.repeat(16)}-01`;
+  const { request } = https;
+  // As the instrumentation of a tracing library does.
+  const traced = t.mock.method(https, 'request', (...given: Parameters<typeof request>) => request(...given).setHeader('traceparent', traceOf(caller.getStore())));
+  syncBuiltinESMExports();
+  const { url } = await standIn(t, (_, response) => response.destroy());
+  const retrying = connect({ gateways: [url, ...gateways] });
+
+  // An atomic batch shares no request, so these calls wait in one queue and each has its own.
+  await Promise.all([
+    caller.run('1', () => retrying.publish('traced', { value: '1' })),
+    caller.run('2', () => retrying.publishAtomic('traced', [{ value: '2' }, { value: '2' }])),
+    caller.run('3', () => retrying.publish('traced', [{ value: '3' }, { value: '3' }])),
+  ]);
+  traced.mock.restore();
+  syncBuiltinESMExports();
+
+  const records = await take(5, client.subscribe('traced', { from: 'earliest' }));
+  assert.deepEqual(records.map(({ headers }) => headers.traceparent), records.map((record) => traceOf(record.text())));
+});
+
+test('token function runs in the context of a caller, also for a shared request', async () => {
+  await createTopic('contexts');
+  const caller = new AsyncLocalStorage<string>();
+
+  for (const calls of [1, 2]) {
+    const own = connect({ token: () => caller.getStore() ?? 'unknown' });
+    await caller.run(token, () => Promise.all(numbers(calls).map(() => own.publish('contexts', { value: '' }))));
+  }
+});
+
 test('shared request is in the trace of no caller, and gives its own to no message', async (t) => {
   await createTopic('untraced', { partitions: 1 });
   const [caller, callers, { request }] = [new AsyncLocalStorage(), new Set(), https];
@@ -434,8 +468,9 @@ test('shared request is in the trace of no caller, and gives its own to no messa
   assert.deepEqual((await take(2, client.subscribe('untraced', { from: 'earliest' }))).map(({ headers }) => headers), [{}, {}]);
 });
 
-test('CommonJS build fails over in another context, as under Jest', async () => {
-  const context = createContext({ process, Buffer, URL, URLSearchParams, AbortController, performance, setTimeout, clearTimeout });
+test('CommonJS build fails over in another context with fake timers, as under Jest', { timeout: 60_000 }, async () => {
+  const fakeTimers = { setTimeout: () => ({ unref: () => undefined }), clearTimeout: () => undefined };
+  const context = createContext({ process, Buffer, URL, URLSearchParams, AbortController, performance, ...fakeTimers });
   const [require, modules] = [createRequire(import.meta.url), new Map<string, object>()];
   const load = (name: string): unknown => {
     if (name.startsWith('node:')) return require(name);
@@ -1145,6 +1180,31 @@ test('idle worker leaves a silent gateway, with leases and without', async (t) =
     assert.equal(connections, 2);
   };
   await Promise.all([leaves({ type: 'ack', lease_ms: 2000 }), leaves({ type: 'ack' })]);
+});
+
+test('silence ends a connection after half of a lease, or a whole session in partition order', async (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] });
+  const connectionsAfter = async (order: string, silentSeconds: number): Promise<number> => {
+    const topic = `silent-${order}-${silentSeconds}`;
+    await createTopic(topic, { partitions: 1 });
+    await client.publish(topic, { value: '' });
+
+    let connections = 0;
+    // No pong can arrive between these ticks. The first check still sees the bytes of the job.
+    const stall = async (job: RunningJob): Promise<void> => {
+      if (connections > 1) return;
+      for (let checks = 0; checks <= silentSeconds; checks++) t.mock.timers.tick(1000);
+      await job.extend();
+      job.signal.throwIfAborted();
+    };
+    await consume(topic, 1, stall, { settings: { order }, onConnect: () => connections++ });
+    return connections;
+  };
+
+  assert.equal(await connectionsAfter('partition', 8), 1);
+  assert.equal(await connectionsAfter('partition', 10), 2);
+  assert.equal(await connectionsAfter('none', 3), 1);
+  assert.equal(await connectionsAfter('none', 5), 2);
 });
 
 test('worker stays while one TLS record arrives slowly', async (t) => {
