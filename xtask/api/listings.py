@@ -3,7 +3,7 @@
 A listing has one fact in each line, and the API is compatible if every released line still holds.
 Facts that forbid an addition, such as all fields of an exhaustive struct, are lines too. A renewal
 keeps all lines, and adds those of the items that the documentation shows.
-`cargo xtask lint api` and `cargo xtask generate api` run this program after rustdoc.
+`cargo xtask lint api node` and `cargo xtask generate api` run this program.
 """
 
 from __future__ import annotations
@@ -15,41 +15,33 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable
 
 import c_api
+import cpp_api
+import http_api
 import python_api
 import rust_api
+from comparison import OWN_PATH, breaks
 from rust_types import Json
 
 RELEASED = Path(__file__).with_name("released")
 # The facts that most types have several of. A file has them in one line, to stay short.
 PLAIN_TRAIT = re.compile(r"(\S+ impl) (\S+)")
 PLAIN_TRAITS = re.compile(r"(\S+ impl) (\S+(?: \+ \S+)+)")
-# The other lines of an item prove that its shortest path exists.
-OWN_PATH = re.compile(r"(\S+) is \1")
+LANGUAGES = ("rust", "c", "cpp", "python", "node", "http")
 
 
-def breaks(
-    released: Iterable[str], present: Iterable[str], normalized: Callable[[str], str] = str
-) -> list[str]:
-    """A message for each released line that does not hold, with the lines that replace it."""
-    released_lines = {normalized(line): line for line in released}
-    present_lines = set(map(normalized, present))
-    gained = defaultdict(list)
-    for line in sorted(present_lines - released_lines.keys()):
-        if not OWN_PATH.fullmatch(line):
-            gained[_subject(line)].append(line)
-    messages = []
-    for line, written in sorted(released_lines.items()):
-        # An item may stop needing a Cargo feature.
-        without_features = re.sub(r" #\[[^]]*\]", "", line)
-        if line in present_lines or without_features in present_lines:
-            continue
-        replacements = [f"\n+ {replacement}" for replacement in gained[_subject(line)]]
-        messages.append(f"- {written}{''.join(replacements)}")
-    return messages
+@dataclass
+class Present:
+    """The API of one language in the source tree."""
+
+    lines: list[str]
+    # Those of the lines that a renewal adds, if not all.
+    offered: list[str] | None = None
+    normalized: Callable[[str], str] = str
 
 
 def renewed(
@@ -59,10 +51,6 @@ def renewed(
     kept = list(released)
     known = set(map(normalized, kept))
     return kept + [line for line in offered if normalized(line) not in known]
-
-
-def _subject(line: str) -> str:
-    return line.split()[0]
 
 
 def to_text(lines: Iterable[str]) -> str:
@@ -97,40 +85,63 @@ def library_packages(root: Path) -> list[Json]:
     ]
 
 
+def rust_present(root: Path, rustdoc: Path) -> Present:
+    packages = library_packages(root)
+    files = (rustdoc / f"{each['name'].replace('-', '_')}.json" for each in packages)
+    api = rust_api.Api(json.loads(file.read_bytes()) for file in files)
+    features = [line for package in packages for line in rust_api.cargo_features(package)]
+    shown = api.lines(with_hidden=False)
+    return Present([*api.lines(), *features], [*shown, *features], api.normalized)
+
+
+def node_lines(package: Path) -> list[str]:
+    script = Path(__file__).with_name("node") / "list.mjs"
+    return subprocess.check_output(["node", script, package], encoding="utf-8").splitlines()
+
+
+def present(language: str, root: Path, rustdoc: Path) -> Present:
+    include = root / "include"
+    if language == "rust":
+        return rust_present(root, rustdoc)
+    if language == "c":
+        return Present(list(c_api.lines((include / "quorate.h").read_text())))
+    if language == "cpp":
+        return Present(cpp_api.lines((include / "quorate.hpp").read_text(), str(include)))
+    if language == "python":
+        return Present(python_api.lines(root / "python/src"))
+    if language == "node":
+        return Present(node_lines(root / "node"))
+    return Present(http_api.lines(json.loads((root / "gateway/openapi.json").read_bytes())))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("action", choices=["check", "renew"])
     parser.add_argument("root", type=Path, help="the root of the repository")
-    parser.add_argument("rustdoc", type=Path, help="the directory of rustdoc's JSON files")
+    parser.add_argument("languages", nargs="+", choices=LANGUAGES)
+    parser.add_argument("--rustdoc", type=Path, help="the directory of rustdoc's JSON files")
     arguments = parser.parse_args()
+    if "rust" in arguments.languages and not arguments.rustdoc:
+        parser.error("rust needs --rustdoc; `cargo xtask lint api` builds these files")
 
-    packages = library_packages(arguments.root)
-    files = (arguments.rustdoc / f"{each['name'].replace('-', '_')}.json" for each in packages)
-    api = rust_api.Api(json.loads(file.read_bytes()) for file in files)
-    features = [line for package in packages for line in rust_api.cargo_features(package)]
-    present = {
-        "rust": [*api.lines(), *features],
-        "c": list(c_api.lines((arguments.root / "include/quorate.h").read_text())),
-        "python": python_api.lines(arguments.root / "python/src"),
-    }
-    released = {
-        language: list(from_text((RELEASED / f"{language}.txt").read_text()))
-        for language in present
-    }
+    apis = {each: present(each, arguments.root, arguments.rustdoc) for each in arguments.languages}
+    files = {language: RELEASED / f"{language}.txt" for language in apis}
+    released = {language: list(from_text(file.read_text())) for language, file in files.items()}
 
-    messages = []
-    for language, lines in present.items():
-        messages += breaks(released[language], lines, api.normalized)
-    if messages:
-        print("These released lines (-) do not hold; see CONTRIBUTING.md, 'The public API':")
-        print("\n".join(messages))
+    is_intact = True
+    for language, api in apis.items():
+        if messages := breaks(released[language], api.lines, api.normalized):
+            print(f"These lines (-) of {language}.txt do not hold;", end=" ")
+            print("see CONTRIBUTING.md, 'The public API':", *messages, sep="\n")
+            is_intact = False
+    if not is_intact:
         return 1
-    print("The released Rust, C and Python API is intact.")
+    print(f"The released API is intact: {', '.join(apis)}.")
+
     if arguments.action == "renew":
-        offered = {**present, "rust": [*api.lines(with_hidden=False), *features]}
-        for language, lines in offered.items():
-            listing = to_text(renewed(released[language], lines, api.normalized))
-            (RELEASED / f"{language}.txt").write_text(listing)
+        for language, api in apis.items():
+            lines = renewed(released[language], api.offered or api.lines, api.normalized)
+            files[language].write_text(to_text(lines))
     return 0
 
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import c_api
 import python_api
 import rust_api
-from listings import breaks, from_text, renewed, to_text
+from comparison import breaks
+from listings import from_text, renewed, to_text
 
 CRATE = """
 mod inner {

@@ -1,12 +1,11 @@
 //! `cargo xtask lint`: the static checks of CI.
 
+use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::{env, fs};
 
 use crate::build_directory::is_build_directory;
-use crate::task::{Result, Task};
+use crate::task::{Result, Task, not_run, run_if_installed};
 use crate::{api, site, task};
 
 /// The fast ones come first.
@@ -85,7 +84,7 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "node",
-        about: "tsc and ESLint, which npm installs in node/node_modules",
+        about: "tsc and ESLint, which npm installs, and that the released Node API is intact",
         action: node,
     },
     Task {
@@ -106,7 +105,7 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "api",
-        about: "rustdoc, and that the Rust, C and Python API of the last release is intact",
+        about: "rustdoc, and that the released Rust, C, C++, Python and HTTP API is intact",
         action: api::check,
     },
 ];
@@ -158,24 +157,6 @@ pub(crate) fn run(names: &[&str]) -> Result {
     } else {
         Err(failures.join("\n").into())
     }
-}
-
-/// Runs a tool that a developer's machine may lack. Where `CI` is set, a missing tool is an error.
-fn run_if_installed(command: &mut Command) -> Result {
-    let tool = command.get_program();
-    if task::is_installed(tool) {
-        return task::run(command);
-    }
-    not_run(tool.as_ref())
-}
-
-fn not_run(tool: &Path) -> Result {
-    let missing = format!("{} is missing; .ci/tools installs it", tool.display());
-    if env::var_os("CI").is_some_and(|value| !value.is_empty()) {
-        return Err(missing.into());
-    }
-    println!("NOT RUN: {missing}");
-    Ok(())
 }
 
 /// The files whose first line names `sh` or `bash`, relative to the root.
@@ -244,13 +225,26 @@ fn python() -> Result {
 }
 
 fn node() -> Result {
-    for project in ["node", "examples/shop"] {
-        run_if_installed(task::command("npm", "run lint").current_dir(task::root().join(project)))?;
+    if let Some(tool) = ["npm", "node"]
+        .iter()
+        .find(|tool| !task::is_installed(tool))
+    {
+        return not_run(tool.as_ref());
     }
 
-    let arguments = "node/node_modules/.bin/eslint --max-warnings 0 \
-                     --config examples/shop/eslint.config.js tests/last-release";
-    run_if_installed(&mut task::command("node", arguments))
+    for project in ["node", "examples/shop"] {
+        task::run(task::command("npm", "run lint").current_dir(task::root().join(project)))?;
+    }
+
+    for arguments in [
+        "node/node_modules/.bin/tsc -p xtask/api/node",
+        "node/node_modules/.bin/eslint --max-warnings 0 \
+         --config examples/shop/eslint.config.js tests/last-release xtask/api/node",
+    ] {
+        task::run(&mut task::command("node", arguments))?;
+    }
+
+    api::check_node()
 }
 
 #[cfg(test)]

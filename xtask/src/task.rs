@@ -90,6 +90,25 @@ pub(crate) fn run(command: &mut Command) -> Result {
     check(&describe(command), status)
 }
 
+/// Runs a tool that a developer's machine may lack. Where `CI` is set, a missing tool is an error.
+pub(crate) fn run_if_installed(command: &mut Command) -> Result {
+    let tool = command.get_program();
+    if is_installed(tool) {
+        return run(command);
+    }
+    not_run(tool.as_ref())
+}
+
+/// Reports a check that is left out for lack of this tool.
+pub(crate) fn not_run(tool: &Path) -> Result {
+    let missing = format!("{} is missing; .ci/tools installs it", tool.display());
+    if env::var_os("CI").is_some_and(|value| !value.is_empty()) {
+        return Err(missing.into());
+    }
+    println!("NOT RUN: {missing}");
+    Ok(())
+}
+
 /// As [`run`], but returns the standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let mut stdout = Vec::new();
