@@ -2,7 +2,7 @@ use quorate::{Client, End, Message, MessageId, Start};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> quorate::Result<()> {
-    let client = Client::connect("quorate://localhost:4747").await?;
+    let client = Client::from_env().await?;
     client.admin().create_topic("orders").if_not_exists().await?;
     let producer = client.producer("orders").await?;
 
