@@ -320,7 +320,7 @@ impl Authority {
                 (certificate, serial, None)
             }
             None => {
-                let key = KeyPair::generate()?;
+                let key = template::generate_key()?;
                 let (certificate, serial) = self.certify(&checked, &key, authority_key)?;
                 (certificate, serial, Some(key))
             }
@@ -518,7 +518,7 @@ pub(crate) fn csr_public_key(pem: &str) -> Result<SubjectPublicKeyInfo, IssueErr
         .map_err(|_| refuse("its signature is wrong"))?;
     let key = SubjectPublicKeyInfo::from_der(csr.certification_request_info.subject_pki.raw)
         .map_err(|_| refuse("the type of its key is not supported; use P-256"))?;
-    if key.algorithm() != &rcgen::PKCS_ECDSA_P256_SHA256 {
+    if key.algorithm() != template::KEY_ALGORITHM {
         return Err(refuse("its key must be a P-256 key"));
     }
     Ok(key)

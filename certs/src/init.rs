@@ -134,7 +134,7 @@ fn authority(
 ) -> Result<(KeyPair, AuthorityCertificate), IssueError> {
     let validity = Validity::starting(request.now, CA_LIFETIME)
         .ok_or_else(|| IssueError::Crypto("the CA would expire after the year 9999".to_owned()))?;
-    let key = KeyPair::generate()?;
+    let key = template::generate_key()?;
     let params: CertificateParams =
         template::authority(kind, &request.cluster, request.development, validity)?;
     let certificate = params.self_signed(&key)?;

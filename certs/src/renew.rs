@@ -240,7 +240,7 @@ impl Authority {
         let key = match files::read_key_file(key_file) {
             Ok(der) => KeyPair::try_from(&der)?,
             Err(KeyFileError::Missing(_)) => {
-                let key = KeyPair::generate()?;
+                let key = template::generate_key()?;
                 files.private(key_file, &key.serialize_pem());
                 key
             }

@@ -4,12 +4,12 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{CertificateParams, KeyPair, PublicKeyData};
+use rcgen::{CertificateParams, PublicKeyData};
 
 use crate::authority::{Authority, IssueError, IssueRequest, csr_public_key};
 use crate::identity::Role;
 use crate::renew::Renewed;
-use crate::template::{AuthorityKind, default_lifetime};
+use crate::template::{self, AuthorityKind, default_lifetime};
 
 /// A new private key with a signing request for it.
 pub struct SigningRequest {
@@ -25,7 +25,7 @@ impl SigningRequest {
     /// # Errors
     /// The cryptography library failed.
     pub fn create() -> Result<Self, IssueError> {
-        let key = KeyPair::generate()?;
+        let key = template::generate_key()?;
         let request = CertificateParams::default().serialize_request(&key)?;
         Ok(Self {
             key: key.serialize_pem(),

@@ -5,10 +5,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyUsagePurpose, SanType, SerialNumber,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, SanType, SerialNumber, SignatureAlgorithm,
 };
 
 use crate::identity::{Identity, Role};
+
+/// The algorithm of every new key, and the only one that a signing request may have.
+pub(crate) static KEY_ALGORITHM: &SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
+
+pub(crate) fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(KEY_ALGORITHM)
+}
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The lifetime of a CA.
@@ -187,6 +194,7 @@ fn base(validity: Validity) -> CertificateParams {
     params.not_before = validity.not_before.into();
     params.not_after = validity.not_after.into();
     params.distinguished_name = DistinguishedName::new();
+    params.key_identifier_method = KeyIdMethod::Sha256;
     params
 }
 

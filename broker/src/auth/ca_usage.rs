@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn principal_is_listed_until_each_of_its_keys_is_renewed() {
-        let [old, new, first, second] = [(); 4].map(|()| KeyPair::generate().unwrap());
+        let [old, new, first, second] =
+            [(); 4].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let usage = CaUsage::default();
         let both = authority(&old, 2020) + &authority(&new, 2025);
         let cluster = TrustDomain::parse("prod").unwrap();
@@ -212,7 +213,7 @@ mod tests {
 
     #[test]
     fn ca_that_is_renewed_with_its_key_is_not_old() {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let both = authority(&key, 2020) + &authority(&key, 2025);
         assert!(replaced_in(both.as_bytes()).is_empty());
     }

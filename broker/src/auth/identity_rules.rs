@@ -471,7 +471,9 @@ mod tests {
                     .push(SanType::Rfc822Name(alternative)),
             }
         }
-        let signed = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let signed = params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap();
         let certificate = Certificate::parse(signed.der()).unwrap();
         outcome(rules.of_certificate(&certificate, &[issuer]))
     }

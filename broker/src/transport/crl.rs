@@ -160,7 +160,12 @@ mod tests {
     }
 
     fn holder(name: &str, serial: u64, above: Option<&Holder>) -> Holder {
-        holder_with(KeyPair::generate().unwrap(), name, serial, above)
+        holder_with(
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            name,
+            serial,
+            above,
+        )
     }
 
     fn holder_with(key: KeyPair, name: &str, serial: u64, above: Option<&Holder>) -> Holder {
@@ -282,7 +287,10 @@ mod tests {
         let root = holder("root", 1, None);
         let old = holder("policy", 2, Some(&root));
         let same_key = KeyPair::from_pem(&old.issuer.key().serialize_pem()).unwrap();
-        for key in [same_key, KeyPair::generate().unwrap()] {
+        for key in [
+            same_key,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        ] {
             let new = holder_with(key, "policy", 3, Some(&root));
             let issuing = holder("issuing", 4, Some(&new));
             let client = holder("client", 5, Some(&issuing));

@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn chain_ends_with_the_first_ca_that_it_needs() {
-        let [root_key, middle_key, leaf_key] = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let [root_key, middle_key, leaf_key] =
+            [(); 3].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let by_root = Issuer::new(params("root", 1), &root_key);
         let by_middle = Issuer::new(params("middle", 1), &middle_key);
         let der = |made: Result<rcgen::Certificate, _>| made.unwrap().der().clone();

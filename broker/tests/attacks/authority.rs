@@ -51,7 +51,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params.self_signed(&key).unwrap();
         Self {
             certificate: certificate.der().clone(),
@@ -69,7 +69,7 @@ impl Authority {
         let [first, last] = leaf.validity;
         params.not_before = rcgen::date_time_ymd(first.0, first.1, first.2);
         params.not_after = rcgen::date_time_ymd(last.0, last.1, last.2);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         Identity {
             chain: vec![certificate.der().clone()],

@@ -67,7 +67,10 @@ impl CompanyCa {
     }
 
     pub(crate) fn root(name: &str) -> Self {
-        let (params, key) = (Self::params(name), KeyPair::generate().unwrap());
+        let (params, key) = (
+            Self::params(name),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         Self {
             root: params.self_signed(&key).unwrap().pem(),
             chain: String::new(),
@@ -89,7 +92,10 @@ impl CompanyCa {
     }
 
     pub(crate) fn intermediate(&self, name: &str, change: impl Fn(&mut CertificateParams)) -> Self {
-        let (mut params, key) = (Self::params(name), KeyPair::generate().unwrap());
+        let (mut params, key) = (
+            Self::params(name),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         change(&mut params);
         Self {
             root: self.root.clone(),
@@ -120,7 +126,7 @@ impl CompanyCa {
         params.not_before = date_time_ymd(1970, 1, 1) + (now - BACKDATED);
         params.not_after = date_time_ymd(1970, 1, 1) + (now + lifetime);
         change(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = params.signed_by(&key, &self.issuer).unwrap().pem();
         fs::create_dir_all(dir).unwrap();
         replace(&dir.join("ca.pem"), &self.root);

@@ -83,7 +83,10 @@ fn authority(name: &str) -> (CertificateParams, KeyPair) {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    (params, KeyPair::generate().unwrap())
+    (
+        params,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
 }
 
 /// Gives the broker a certificate from an intermediate CA of another root, which it then trusts

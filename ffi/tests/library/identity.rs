@@ -77,7 +77,7 @@ fn c_and_python_get_the_principal_of_each_kind_of_name() {
     let program = CC.build(&source, &[], dir.path());
     let has_python = require("identity rules in Python", "python3");
     for kind in ["cn", "dns", "uri"] {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = named(kind).signed_by(&key, &issuer).unwrap();
         let [cert_file, key_file] = ["cert.pem", "key.pem"].map(|name| dir.path().join(name));
         fs::write(&cert_file, certificate.pem()).unwrap();

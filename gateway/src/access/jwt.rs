@@ -67,6 +67,8 @@ impl JwtVerifier {
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         validation.set_issuer(&[&self.settings.issuer]);
         validation.set_audience(&[&self.settings.audience]);
+        validation.validate_exp = true;
+        validation.validate_aud = true;
         validation.validate_nbf = true;
         validation.leeway = TOLERANCE.as_secs();
         let keys = self.keys.read();

@@ -27,7 +27,10 @@ use crate::alarms::lab::{Lab, usual_names, write_config};
 fn revocation_list(due_year: i32) -> String {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let issuer = Issuer::new(authority, KeyPair::generate().unwrap());
+    let issuer = Issuer::new(
+        authority,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     let list = CertificateRevocationListParams {
         this_update: date_time_ymd(due_year.min(2020) - 1, 1, 1),
         next_update: date_time_ymd(due_year, 1, 1),
@@ -67,7 +70,7 @@ fn lists_about_broker(files: &ClusterFiles) -> [String; 2] {
 }
 
 fn key_set() -> String {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     // The point is uncompressed: one byte, and both coordinates.
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     let [x, y] = [x, y].map(|number| BASE64_URL_SAFE_NO_PAD.encode(number));
