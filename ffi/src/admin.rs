@@ -22,7 +22,8 @@ fn existence_hint(topic: &str, action: &str) -> String {
 /// `topic.*` options of `config` override them, such as "topic.partitions" or
 /// "topic.retention_bytes", and its other sections are ignored. Waits for the cluster.
 /// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
-/// any thread, but not from a callback.
+/// any thread, but not from a callback. It needs the right `create` even if the topic exists, so a
+/// program that may lack that right calls `quorate_topic_describe` first.
 ///
 /// Errors: `QUORATE_E_ALREADY_EXISTS`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
 /// the reason why no broker answered. If `quorate_last_error_outcome()` is

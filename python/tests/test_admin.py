@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -81,3 +84,26 @@ def test_newest_message_of_a_key_is_found_and_changed(topic: str) -> None:
         found = client.get(topic, "ann")
         assert found is not None
         assert found.value == b"3"
+
+
+def test_user_of_a_topic_needs_no_right_to_make_sure_that_it_exists(tmp_path: Path) -> None:
+    with Cluster() as cluster:
+        ca = Path(cluster.connection["cert_file"]).parents[2]
+        for command in (
+            ["topic", "create", "orders"],
+            ["topic", "create", "secret"],
+            ["cert", "issue", "client", "shop", "--ca", str(ca), "--out", str(tmp_path / "s")],
+            ["acl", "allow", "client/shop", "publish", "orders*"],
+            ["acl", "remove", "1"],
+        ):
+            program = os.environ.get("QUORATE_BIN", "quorate")
+            subprocess.run([program, *command], env=cluster.environment, check=True)
+        admin = cluster.client(
+            {"client.cert_file": tmp_path / "s/cert.pem", "client.key_file": tmp_path / "s/key.pem"}
+        ).admin
+
+        assert not admin.create_topic("orders", if_not_exists=True)
+
+        for topic, if_not_exists in [("orders", False), ("orders.new", True), ("secret", True)]:
+            with pytest.raises(quorate.AuthorizationError, match="may not create"):
+                admin.create_topic(topic, if_not_exists=if_not_exists)

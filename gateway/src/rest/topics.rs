@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use quorate::{CreateTopic, ErrorCode, Flush, TopicSettings, TopicSummary};
 use quorate_json::{AlteredView, CreatedView, KeyPartitionView, TopicDetailsView, TopicsView};
-use quorate_protocol::{TopicSetting, partition_of_key, rpc};
+use quorate_protocol::{Access, TopicSetting, partition_of_key, rpc};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
@@ -33,7 +33,7 @@ pub(super) fn routes() -> Routes {
         )
         .put(
             "/v1/topics/{name}",
-            Guard::request(rpc::CREATE_TOPIC),
+            Guard::request(rpc::CREATE_TOPIC).admitting_users_of_topic(),
             create,
         )
         .patch("/v1/topics/{name}", Guard::request(rpc::ALTER_TOPIC), alter)
@@ -114,7 +114,8 @@ async fn remove(
 
 /// Creates a topic. Repeating the request has no effect.
 ///
-/// If the topic exists with another value of a setting that the body names, the status is 409.
+/// If the topic exists with another value of a setting that the body names, the status is 409. A
+/// caller that publishes to an existing topic or consumes it needs no right to create it.
 ///
 /// * status 201: The topic was created.
 /// * status 200: The topic already existed with these settings.
@@ -127,28 +128,40 @@ async fn create(
     let (TopicSettingsBody(settings), _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let named: Vec<_> = settings.into_iter().collect();
     let request = app.admin_for(&caller).create_topic(&topic);
-    match with_named(request.clone(), &named).await {
-        Ok(created) => {
-            let view = CreatedView::from(&created);
-            Ok((StatusCode::CREATED, Json(view)))
-        }
-        Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => {
-            let found = app.unrestricted_client().admin().topic(&topic).await?;
-            let differences = differences(request, &named, &found.summary);
-            if !differences.is_empty() {
-                if !app.may_see(&caller, &topic) {
-                    return Err(error.into());
-                }
-                let detail = format!(
-                    "the topic {topic} already exists with {}: leave out what differs, or see `quorate topic set`",
-                    differences.join("; ")
-                );
-                return Err(Problem::of(error.code(), detail));
+
+    let spec = rpc::CREATE_TOPIC.spec;
+    let access = Access::to(spec.permission).on(&topic);
+    let exists = match app.authorize(&caller, spec.audit_name, access) {
+        Ok(()) => match with_named(request.clone(), &named).await {
+            Ok(created) => return Ok((StatusCode::CREATED, Json(CreatedView::from(&created)))),
+            Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => error,
+            Err(error) => return Err(error.into()),
+        },
+        // The guard admits this caller because it uses the topic. A dry run checks the settings.
+        Err(denial) => {
+            let probe = app.unrestricted_client().admin().create_topic(&topic);
+            match with_named(probe, &named).dry_run().await {
+                Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => error,
+                Err(error) if error.is_retryable() => return Err(error.into()),
+                _ => return Err(denial),
             }
-            Ok((StatusCode::OK, Json(CreatedView::existing(&found))))
         }
-        Err(error) => Err(error.into()),
+    };
+
+    let found = app.unrestricted_client().admin().topic(&topic).await?;
+    let differences = differences(request, &named, &found.summary);
+    if differences.is_empty() {
+        return Ok((StatusCode::OK, Json(CreatedView::existing(&found))));
     }
+    if !app.may_see(&caller, &topic) {
+        return Err(exists.into());
+    }
+
+    let detail = format!(
+        "the topic {topic} already exists with {}: leave out what differs, or see `quorate topic set`",
+        differences.join("; ")
+    );
+    Err(Problem::of(exists.code(), detail))
 }
 
 /// Unknown parameters are ignored, because existing clients may send them.

@@ -35,6 +35,8 @@ pub(crate) struct Requirement {
     action: &'static str,
     /// The handler authorizes the request again once it has read the body.
     has_topic_in_body: bool,
+    /// Callers that publish to the topic or consume it pass too, and the handler authorizes them.
+    admits_users_of_topic: bool,
     /// The rate of the caller's quota that the route counts against.
     quota: Option<QuotaLimit>,
 }
@@ -55,6 +57,7 @@ impl Guard {
             permission,
             action,
             has_topic_in_body: false,
+            admits_users_of_topic: false,
             quota: None,
         })
     }
@@ -66,6 +69,7 @@ impl Guard {
             permission,
             action,
             has_topic_in_body: false,
+            admits_users_of_topic: false,
             quota: Some(match permission {
                 Permission::Publish => QuotaLimit::Publish,
                 _ => QuotaLimit::Deliver,
@@ -86,6 +90,14 @@ impl Guard {
     pub(crate) const fn with_topic_in_body(mut self) -> Self {
         if let Self::Requires(required) = &mut self {
             required.has_topic_in_body = true;
+        }
+        self
+    }
+
+    /// For the creation of a topic, which its applications repeat at each start.
+    pub(crate) const fn admitting_users_of_topic(mut self) -> Self {
+        if let Self::Requires(required) = &mut self {
+            required.admits_users_of_topic = true;
         }
         self
     }
@@ -194,6 +206,15 @@ async fn authorize(
     if required.has_topic_in_body && app.host().check(caller, permission, None).is_ok() {
         return Ok(());
     }
+
+    let may = |permission| app.host().check(caller, permission, access.topic).is_ok();
+    if required.admits_users_of_topic
+        && may(Permission::Describe)
+        && (may(Permission::Publish) || may(Permission::Read))
+    {
+        return Ok(());
+    }
+
     app.authorize(caller, action, access)?;
     // The routes with a quota are those that move records.
     match access.topic.filter(|_| required.quota.is_some()) {

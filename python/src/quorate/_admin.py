@@ -43,7 +43,7 @@ class Admin:
         Args:
             topic: its name.
             if_not_exists: return False if there is such a topic, instead of raising
-                `AlreadyExistsError`.
+                `AlreadyExistsError`. The client then needs no right to create it.
             options: those of the section `topic`, such as `partitions=8` or
                 `retention_time_ms="7d"`.
         """
@@ -53,6 +53,17 @@ class Admin:
         except _errors.AlreadyExistsError:
             if not if_not_exists:
                 raise
+            return False
+        except _errors.AuthorizationError:
+            if not (if_not_exists and await self._sees_topic(topic)):
+                raise
+            return False
+        return True
+
+    async def _sees_topic(self, topic: str) -> bool:
+        try:
+            await self._json(quick.quorate_topic_describe, text(topic, "topic"))
+        except (_errors.UnknownTopicError, _errors.AuthorizationError):
             return False
         return True
 

@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use quorate_protocol::{
-    CreateTopic as CreateTopicBody, DeleteTopic as DeleteTopicBody, TopicCreated, TopicDeleted, rpc,
+    CreateTopic as CreateTopicBody, DeleteTopic as DeleteTopicBody, ErrorCode, TopicCreated,
+    TopicDeleted, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, valid};
@@ -132,7 +133,8 @@ impl CreateTopic {
         self
     }
 
-    /// Succeeds even if the topic exists already.
+    /// Succeeds even if the topic exists already. The client then needs no right to create it, only
+    /// one to see it, such as `publish` or `consume`.
     pub fn if_not_exists(mut self) -> Self {
         self.if_not_exists = true;
         self
@@ -167,8 +169,35 @@ impl CreateTopic {
                 self.options.settings.dedup_ids_max = TopicSettings::LEGACY_DEDUP_CAP;
                 self.send().await
             }
+            Err(denial)
+                if self.if_not_exists && denial.code() == ErrorCode::AUTHORIZATION_FAILED =>
+            {
+                self.existing(denial).await
+            }
             created => created,
         }
+    }
+
+    /// The answer for a client that may not create the topic.
+    async fn existing(&self, denial: Error) -> Result<CreatedTopic> {
+        let found = match self.admin.topic(&self.name).await {
+            Ok(description) => description.summary,
+            Err(error) => {
+                return Err(match error.code() {
+                    ErrorCode::UNKNOWN_TOPIC | ErrorCode::AUTHORIZATION_FAILED => denial,
+                    // The topic may exist, so another attempt can succeed.
+                    _ => error,
+                });
+            }
+        };
+
+        Ok(CreatedTopic {
+            topic: found.name,
+            id: found.id,
+            partitions: found.partitions,
+            replicas: found.replicas,
+            created: false,
+        })
     }
 
     async fn send(&self) -> Result<CreatedTopic> {
