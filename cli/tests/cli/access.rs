@@ -2,13 +2,15 @@
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use quorate_tests::eventually_blocking;
 use rustix::process::Signal;
 
-use crate::process::{Home, JsonProcess};
+use crate::https::HttpsCaller;
+use crate::process::{CommandOutput, Home, JsonProcess};
 
 fn cluster(home: &Home) -> JsonProcess {
     let mut dev = JsonProcess::start(&mut home.command(&[
@@ -379,4 +381,173 @@ fn pattern_deletes_the_groups_that_a_client_may_delete() {
     let left = home.json(&["group", "list"]);
     assert_eq!(left["groups"].as_array().unwrap().len(), 1);
     assert_eq!(left["groups"][0]["name"], "pod-0");
+}
+
+/// The rules of a cluster, as `acl list` prints them.
+fn listed(home: &Home) -> Vec<String> {
+    let printed = home.run(&["acl", "list"]).stdout;
+    printed.lines().map(str::to_owned).collect()
+}
+
+fn run_line(home: &Home, line: &str) -> CommandOutput {
+    home.run(&line.split(' ').collect::<Vec<_>>())
+}
+
+#[quorate_tests::test]
+fn repeated_command_adds_no_equal_rule() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+
+    for (first, again) in [
+        (
+            "cert token --name a --publish orders --consume orders",
+            None,
+        ),
+        (
+            "cert token --name b --publish orders --publish orders",
+            None,
+        ),
+        ("acl allow client/c consume orders --group billing", None),
+        ("acl deny client/d publish", None),
+        (
+            "acl allow client/e publish,see x",
+            Some("acl allow client/e see,publish x"),
+        ),
+        ("acl allow client/f publish x --note why", None),
+        (
+            "acl allow client/g publish x --note why",
+            Some("cert token --name g --publish x"),
+        ),
+    ] {
+        let before = listed(&home);
+        assert_eq!(run_line(&home, first).code, 0, "{first}");
+        let added = listed(&home);
+
+        let repeated = run_line(&home, again.unwrap_or(first));
+
+        assert_eq!(repeated.code, 0, "{first}: {}", repeated.stderr);
+        assert!(added.len() > before.len(), "{first}");
+        assert_eq!(listed(&home), added, "{first}");
+    }
+
+    let rules = listed(&home);
+    let of_b = rules.iter().filter(|rule| rule.contains("client/b"));
+    assert_eq!(of_b.count(), 1, "{rules:?}");
+}
+
+#[quorate_tests::test]
+fn rule_that_exists_is_printed_like_a_new_one() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let of_group = home.json(&["acl", "allow", "client/a", "consume", "--group", "g"]);
+
+    let both = home.json(&["acl", "allow", "client/a", "consume", "t", "--group", "g"]);
+
+    assert_eq!(both["rules"][0]["on"], "t");
+    assert_eq!(both["rules"][1], of_group["rules"][0]);
+}
+
+#[quorate_tests::test]
+fn concurrent_commands_all_add_their_rules() {
+    /// More than the conflicts that one command goes through.
+    const COMMANDS: usize = 24;
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let before = listed(&home).len();
+
+    std::thread::scope(|scope| {
+        for number in 0..COMMANDS {
+            let home = &home;
+            scope.spawn(move || home.json(&["acl", "allow", &format!("client/c{number}"), "see"]));
+        }
+    });
+
+    assert_eq!(listed(&home).len(), before + COMMANDS);
+}
+
+#[quorate_tests::test]
+fn removal_names_an_equal_rule_that_stays() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    run_line(&home, "acl allow client/a publish orders --note first");
+    run_line(&home, "acl allow client/a publish orders --note second");
+
+    let one = run_line(&home, "acl remove 2");
+    let other = run_line(&home, "acl remove 3");
+
+    assert_eq!((one.code, one.stdout.as_str()), (0, "rule 2 removed\n"));
+    assert!(
+        one.stderr.contains("help: quorate acl remove 3"),
+        "{}",
+        one.stderr
+    );
+    assert_eq!((other.code, other.stderr.as_str()), (0, ""));
+}
+
+#[quorate_tests::test]
+async fn user_of_a_topic_needs_no_right_to_make_sure_that_it_exists() {
+    let (admin, app) = (Home::new(), Home::new());
+    let mut dev = JsonProcess::start(&mut admin.command(&[
+        "dev",
+        "--nodes",
+        "1",
+        "--base-port",
+        "0",
+        "--json",
+    ]));
+    let ready = dev.event("ready");
+    let gateway = ready["brokers"][0]["gateway"]
+        .as_str()
+        .unwrap()
+        .parse()
+        .unwrap();
+    for line in ["acl remove 1", "topic create orders", "topic create secret"] {
+        assert_eq!(run_line(&admin, line).code, 0, "{line}");
+    }
+    let token = admin.json(&["cert", "token", "--name", "a", "--publish", "orders*"]);
+    let joined = app.json(&["join", token["token"].as_str().unwrap()]);
+    let caller = HttpsCaller::new(gateway, Path::new(joined["dir"].as_str().unwrap()));
+
+    let found = app.json(&["topic", "create", "orders", "--if-not-exists"]);
+    assert_eq!(
+        found,
+        admin.json(&["topic", "create", "orders", "--if-not-exists"])
+    );
+
+    for refused in [
+        "orders",
+        "orders.new --if-not-exists",
+        "secret --if-not-exists",
+        "unknown --if-not-exists",
+    ] {
+        let error = run_line(&app, &format!("topic create {refused} --json")).error();
+        assert_eq!(error["code"], "QRT-0501", "{refused}");
+        assert!(
+            error["message"]
+                .as_str()
+                .unwrap()
+                .contains("may not create"),
+            "{error}"
+        );
+    }
+
+    for (topic, settings, status) in [
+        ("orders", "{}", 200),
+        ("orders", r#"{"partitions":1}"#, 200),
+        ("orders", r#"{"partitions":2}"#, 409),
+        ("orders.new", "{}", 403),
+        ("secret", "{}", 403),
+    ] {
+        let (answered, body) = caller
+            .request(&format!("PUT /v1/topics/{topic}"), settings)
+            .await;
+        assert_eq!(answered, status, "{topic} {settings}: {body}");
+    }
+    assert_eq!(
+        admin.json(&["topic", "list"])["topics"]
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::rule::{FileRule, RuleLine, RulesFile};
+use crate::commands::acl::wanted::WantedRule;
 use crate::commands::acl::{change, scope};
 use crate::failure::{Exit, Failure};
 use crate::input::toml_file::TomlFile;
@@ -27,24 +28,6 @@ pub(crate) struct Arguments {
     mode: ChangeMode,
     #[command(flatten)]
     connection: ConnectionOptions,
-}
-
-/// A rule that has no id yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WantedRule {
-    denies: bool,
-    principals: String,
-    /// In the broker's canonical form.
-    actions: String,
-    on: String,
-    note: String,
-}
-
-impl WantedRule {
-    fn is(&self, rule: &AccessRule) -> bool {
-        let own = (self.denies, &self.principals, &self.on, &self.note);
-        own == (rule.denies, &rule.principals, &rule.on, &rule.note) && self.actions == rule.actions
-    }
 }
 
 /// What makes the rules of a cluster those of a file. Unchanged rules keep their ids.
@@ -84,12 +67,7 @@ impl RulesDifference {
             change = change.remove(rule.id);
         }
         for rule in &self.missing {
-            change = if rule.denies {
-                change.deny(&rule.principals, &rule.actions, &rule.on)
-            } else {
-                change.allow(&rule.principals, &rule.actions, &rule.on)
-            };
-            change = change.note(&rule.note);
+            change = rule.add_to(change);
         }
         change
     }

@@ -6,9 +6,11 @@ use quorate::{AccessRule, ChangeAccess};
 use quorate_json::RuleView;
 
 use crate::client::settings::ConnectionOptions;
+use crate::commands::acl::equal::{PresentRules, add_missing};
 use crate::commands::acl::open_cluster::OpenCluster;
 use crate::commands::acl::rule::{RuleLine, RulesOutput};
 use crate::commands::acl::scope;
+use crate::commands::acl::wanted::WantedRule;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -16,7 +18,7 @@ use crate::output::Output;
 use crate::process::runtime;
 
 /// How a change of the rules is applied.
-#[derive(Debug, Clone, Copy, clap::Args)]
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct ChangeMode {
     /// Check the change, but do not make it
     #[arg(long)]
@@ -104,29 +106,30 @@ impl RuleArguments {
 }
 
 pub(super) fn add(
-    arguments: RuleArguments,
+    arguments: &RuleArguments,
     denies: bool,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
     let rules = arguments.rules().map_err(Failure::usage)?;
+    let wanted = rules.iter().map(|(actions, on)| WantedRule {
+        denies,
+        note: arguments.note.clone(),
+        ..WantedRule::allow(&arguments.principals, actions, on)
+    });
+    let wanted: Vec<_> = wanted.collect();
+
     let settings = invocation.settings(&arguments.connection)?;
-    let principals = arguments.principals;
-    let note = arguments.note;
     let mode = arguments.mode;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();
-        let mut change = admin.change_access();
-        for (actions, on) in &rules {
-            change = if denies {
-                change.deny(&principals, actions, on)
-            } else {
-                change.allow(&principals, actions, on)
-            };
-            change = change.note(&note);
-        }
-        print(&mode.apply_to(change).await?, output)?;
+        let added = add_missing(&admin, &wanted, mode).await?;
+
+        print(&added.rules, output)?;
         output.flush()?;
+        for id in &added.existing {
+            output.note(format_args!("rule {id} exists already"));
+        }
         mode.note_to(output);
         if !denies {
             OpenCluster::warn(&admin, output).await;
@@ -141,11 +144,16 @@ pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Res
     let mode = arguments.mode;
     runtime::run(async {
         let removed = settings.with_client(async |client| {
-            let change = client.admin().change_access();
-            let change = ids.iter().fold(change, |change, id| change.remove(*id));
-            Ok(mode.apply_to(change).await?)
+            let admin = client.admin();
+            let before = PresentRules::read(&admin).await?;
+            let change = ids
+                .iter()
+                .fold(admin.change_access(), |change, id| change.remove(*id));
+            mode.apply_to(change).await?;
+            Ok(before)
         });
-        removed.await?;
+        let before = removed.await?;
+
         let output = &invocation.output;
         if output.is_json() {
             output.object(&serde_json::json!({ "removed": ids }))?;
@@ -158,6 +166,14 @@ pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Res
             for id in &ids {
                 output.line(format_args!("rule {id} {done}"))?;
             }
+        }
+        output.flush()?;
+
+        for rule in before.equal_to_removed(&ids) {
+            output.remark(
+                &format!("an equal rule stays in force: {}", RuleLine(rule)),
+                &format!("quorate acl remove {}", rule.id),
+            );
         }
         mode.note_to(output);
         Ok(Exit::Done)

@@ -2,6 +2,7 @@
 
 mod apply;
 mod change;
+mod equal;
 mod list;
 mod open_cluster;
 mod rule;
@@ -9,11 +10,14 @@ mod scope;
 mod suggest;
 mod test;
 mod trial;
+mod wanted;
 
-pub(super) use crate::commands::acl::apply::{RulesDifference, WantedRule, wanted_rules};
+pub(super) use crate::commands::acl::apply::{RulesDifference, wanted_rules};
 pub(super) use crate::commands::acl::change::ChangeMode;
+pub(super) use crate::commands::acl::equal::add_missing;
 pub(crate) use crate::commands::acl::open_cluster::OpenCluster;
 pub(super) use crate::commands::acl::rule::{FileRule, RuleLine, rules_as_toml};
+pub(super) use crate::commands::acl::wanted::WantedRule;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
@@ -45,8 +49,8 @@ pub(crate) enum Command {
 pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
     match command {
-        Command::Allow(arguments) => change::add(arguments, false, invocation),
-        Command::Deny(arguments) => change::add(arguments, true, invocation),
+        Command::Allow(arguments) => change::add(&arguments, false, invocation),
+        Command::Deny(arguments) => change::add(&arguments, true, invocation),
         Command::Remove(arguments) => change::remove(arguments, invocation),
         Command::List(arguments) => list::run(arguments, invocation),
         Command::Test(arguments) => test::run(arguments, invocation),

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::{Admin, ChangeAccess, Client, JoinTokenSummary, NewJoinToken};
+use quorate::{Client, JoinTokenSummary, NewJoinToken};
 use quorate_certs::{ClientFiles, JoinToken, Role, SigningRequest};
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;
-use crate::commands::acl::OpenCluster;
+use crate::commands::acl::{ChangeMode, OpenCluster, WantedRule, add_missing};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -53,16 +53,14 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     /// The access rules that the holder gets.
-    fn rules(&self, admin: &Admin, principal: &str) -> Option<ChangeAccess> {
+    fn rules(&self, principal: &str) -> Vec<WantedRule> {
         let topics = [(&self.publish, "publish"), (&self.consume, "consume")];
-        let rules = topics
-            .iter()
-            .flat_map(|(topics, action)| topics.iter().map(move |topic| (topic, action)));
-        let change = rules.fold(admin.change_access(), |change, (topic, action)| {
-            change.allow(principal, action, topic)
+        let rules = topics.into_iter().flat_map(|(topics, action)| {
+            topics
+                .iter()
+                .map(move |topic| WantedRule::allow(principal, action, topic))
         });
-        let is_empty = self.publish.is_empty() && self.consume.is_empty();
-        (!is_empty).then_some(change)
+        rules.collect()
     }
 
     /// The principal that the token grants.
@@ -141,10 +139,14 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     let local = |error: &dyn std::fmt::Display| Failure::local(error.to_string());
     let request = SigningRequest::create().map_err(|error| local(&error))?;
     let admin = client.admin();
-    let rules = arguments.rules(&admin, &principal);
+    let rules = arguments.rules(&principal);
     // A rule that is not valid must not leave a token behind.
-    if let Some(rules) = &rules {
-        rules.clone().dry_run().await?;
+    if !rules.is_empty() {
+        let check = ChangeMode {
+            dry_run: true,
+            trial: None,
+        };
+        add_missing(&admin, &rules, check).await?;
     }
     let wanted = admin
         .create_join_token(&principal, &request.request)
@@ -155,8 +157,8 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
         None => wanted,
     };
     let created: NewJoinToken = wanted.await?;
-    if let Some(rules) = rules {
-        rules.await?;
+    if !rules.is_empty() {
+        add_missing(&admin, &rules, ChangeMode::default()).await?;
     }
     let brokers = admin.cluster().await?.brokers;
     let addresses = brokers.iter().map(|broker| broker.client_address.as_str());
