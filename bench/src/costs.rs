@@ -16,9 +16,10 @@ pub struct Costs {
     pub datagrams_per_message: Option<f64>,
     /// Bytes written to the device of the brokers' data, per acked payload byte and replica.
     pub disk_bytes_per_byte: Option<f64>,
-    /// CPU time of all threads of all brokers per acked message.
+    /// CPU time of all threads of all brokers per acked message; null if a broker runs on another
+    /// machine.
     pub cpu_us_per_message: Option<f64>,
-    /// CPU time of the busiest thread of any broker per acked message.
+    /// CPU time of the busiest thread of any broker per acked message; null in the same case.
     pub busiest_thread_us_per_message: Option<f64>,
     /// Running time of the busiest task in a pool of threads of any broker per acked message. It
     /// includes waits for a core, and is 0 for brokers without pools.
@@ -48,6 +49,8 @@ pub(crate) struct Activity {
     pub(crate) disk_payloads_per_s: Option<f64>,
     pub(crate) busiest_task_us_per_s: Option<f64>,
     pub(crate) threads: Vec<ThreadUsage>,
+    /// Whether `threads` covers every broker.
+    pub(crate) has_all_threads: bool,
 }
 
 impl Activity {
@@ -55,7 +58,8 @@ impl Activity {
         let each = |per_s: Option<f64>| Some(per_s? / msgs_per_s).filter(|cost| cost.is_finite());
         self.threads
             .sort_by(|left, right| right.cores.total_cmp(&left.cores));
-        let micros = || self.threads.iter().map(|thread| thread.cores * 1e6);
+        let threads = self.threads.iter().filter(|_| self.has_all_threads);
+        let micros = || threads.clone().map(|thread| thread.cores * 1e6);
         Costs {
             flushes_per_s: self.flushes_per_s,
             flushes_per_message: each(self.flushes_per_s),
@@ -113,6 +117,7 @@ mod tests {
             disk_payloads_per_s: Some(1_500.0),
             busiest_task_us_per_s: Some(600_000.0),
             threads: vec![thread(0.25), thread(0.5)],
+            has_all_threads: true,
         }
     }
 
@@ -126,5 +131,19 @@ mod tests {
         assert_eq!(costs.busiest_thread_us_per_message, Some(500.0));
         assert_eq!(costs.busiest_task_us_per_message, Some(600.0));
         assert_eq!(activity().costs(0.0).flushes_per_message, None);
+    }
+
+    #[test]
+    fn cpu_time_is_unknown_when_a_broker_runs_elsewhere() {
+        let activity = Activity {
+            has_all_threads: false,
+            ..activity()
+        };
+
+        let costs = activity.costs(1_000.0);
+
+        assert_eq!(costs.cpu_us_per_message, None);
+        assert_eq!(costs.busiest_thread_us_per_message, None);
+        assert_eq!(costs.threads.len(), 2);
     }
 }

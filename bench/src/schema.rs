@@ -187,7 +187,7 @@ pub struct Results {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filled_msgs_per_s: Option<f64>,
     /// CPU time of the brokers per million acked messages, or per million read ones if nothing is
-    /// published.
+    /// published; absent if a broker runs on another machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_cpu_s_per_million: Option<f64>,
     /// The text of the first error.
@@ -251,7 +251,7 @@ pub struct Connections {
     pub slow: u32,
     /// Full handshakes with mutual TLS per second, with both ends on this machine.
     pub handshakes_per_s: f64,
-    /// Memory of all brokers per idle client; null if the brokers run on other machines.
+    /// Memory of all brokers per idle client; null if a broker runs on another machine.
     pub broker_bytes_per_idle: Option<f64>,
     /// The same per slow client.
     pub broker_bytes_per_slow: Option<f64>,

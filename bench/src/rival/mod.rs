@@ -252,6 +252,7 @@ impl RivalServers {
             group: group.clone(),
             target: stream.target,
             servers: cluster.servers.iter().map(Server::process).collect(),
+            has_all_servers: true,
         };
         let result = Box::pin(workload::perform(&context)).await?;
         Box::pin(rival.delete(cluster, &setup)).await?;

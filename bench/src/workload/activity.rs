@@ -119,6 +119,7 @@ pub(super) async fn measure(
         datagrams_per_s: datagrams
             .and_then(|(before, after)| per_second((first.at, before), (last.at, after))),
         threads: threads.collect(),
+        has_all_threads: context.has_all_servers,
     })
 }
 
@@ -134,10 +135,9 @@ async fn read(context: &RunContext<'_>, brokers: &[BrokerId], at: MonotonicTime)
         threads.map(|(id, name, cpu_s)| ((server.name.clone(), id), (name, cpu_s)))
     });
     let pids = context.servers.iter().map(|server| server.pid);
-    let all_here = context.servers.len() == brokers.len();
     Counters {
         at: MonotonicTime::now(),
-        disk_bytes: machine::device_bytes_written(pids).filter(|_| all_here),
+        disk_bytes: machine::device_bytes_written(pids).filter(|_| context.has_all_servers),
         threads: threads.collect(),
         datagrams: machine::datagrams_sent().filter(|_| context.has_local_servers()),
         brokers: sample_brokers(context.environment.client, brokers).await,

@@ -76,8 +76,9 @@ pub(super) fn read_results(
     let caught_up = measured.caught_up.unwrap_or(measured.until);
     let seconds = caught_up.since(measured.start).as_secs_f64().max(1e-9);
     let read = measured.total.counts.read_back;
+    let has_all_servers = measured.has_all_servers;
     let mut result = results::compute(params, measured)?;
-    let cpu_s = results::broker_cpu_s(&result.processes).filter(|_| read > 0);
+    let cpu_s = results::broker_cpu_s(&result.processes, has_all_servers).filter(|_| read > 0);
     let results = &mut result.results;
     if results.acked == 0 {
         results.broker_cpu_s_per_million = cpu_s.map(|cpu_s| cpu_s * 1e6 / read as f64);

@@ -64,7 +64,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let (seconds, idle, slow) = tokio::try_join!(connected, idle.finish(), slow.finish())?;
     let each = |more: u64, less: u64| {
         let bytes = more.saturating_sub(less) as f64 / f64::from(params.consumers);
-        context.has_local_servers().then_some(bytes)
+        context.has_all_servers.then_some(bytes)
     };
     let usage = held.usage(started);
     let cpu: f64 = usage.iter().map(|process| process.cpu_s).sum();
@@ -76,7 +76,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
             handshakes_per_s,
             broker_bytes_per_idle: each(with_idle, empty),
             broker_bytes_per_slow: each(with_slow, with_idle),
-            broker_cpu: context.has_local_servers().then_some(cpu / seconds),
+            broker_cpu: context.has_all_servers.then_some(cpu / seconds),
         }),
         ..Results::default()
     };

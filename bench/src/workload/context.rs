@@ -69,6 +69,8 @@ pub(crate) struct RunContext<'a> {
     pub(crate) target: TargetConfig,
     /// The servers on this machine.
     pub(crate) servers: Vec<ServerProcess>,
+    /// Whether these are all servers of the cluster. Only then is their sum a total.
+    pub(crate) has_all_servers: bool,
 }
 
 impl RunContext<'_> {

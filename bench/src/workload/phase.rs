@@ -59,6 +59,8 @@ pub(super) struct Measurement {
     pub(super) total: Total,
     pub(super) outcome: Outcome,
     pub(super) processes: ProcessMonitor,
+    /// Whether `processes` has every server.
+    pub(super) has_all_servers: bool,
     pub(super) activity: Option<Activity>,
     /// When the last catch-up consumer reached the end of the topic, or the concurrent `work`
     /// finished.
@@ -200,6 +202,7 @@ pub(super) async fn run_during(
         total: runner.totals.finish()?,
         outcome,
         processes: runner.processes,
+        has_all_servers: context.has_all_servers,
         caught_up: runner.caught_up,
     })
 }

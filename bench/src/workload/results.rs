@@ -84,11 +84,11 @@ impl Answers {
     }
 }
 
-/// The CPU time of all brokers; `None` if none of them was sampled.
-pub(super) fn broker_cpu_s(processes: &[Usage]) -> Option<f64> {
+/// The CPU time of all brokers; `None` unless each of them was sampled.
+pub(super) fn broker_cpu_s(processes: &[Usage], has_all_servers: bool) -> Option<f64> {
     let brokers = processes
         .iter()
-        .filter(|usage| !usage.name.starts_with("load-"));
+        .filter(|usage| has_all_servers && !usage.name.starts_with("load-"));
     brokers
         .map(|usage| usage.cpu_s)
         .reduce(|sum, cpu_s| sum + cpu_s)
@@ -138,7 +138,8 @@ pub(super) fn compute(
     let sampled_messages = msgs_per_s * acks.last_s.max(window_s);
     let received = || worker_totals.iter().flat_map(|totals| &totals.received);
     let lost = received().map(|consumer| consumer.lost(&measured.outcome.published));
-    let broker_cpu_s = broker_cpu_s(&processes).filter(|_| msgs_per_s > 0.0);
+    let broker_cpu_s =
+        broker_cpu_s(&processes, measured.has_all_servers).filter(|_| msgs_per_s > 0.0);
     let results = Results {
         open_loop: params.rate > 0.0,
         saturated: msgs_per_s < ACHIEVED_MIN * params.rate,

@@ -99,6 +99,7 @@ impl<'a> Topic<'a> {
                 ack: params.ack.map(|level| level.to_string()),
             },
             servers: servers.collect(),
+            has_all_servers: self.brokers.iter().all(|broker| broker.pid.is_some()),
         }
     }
 

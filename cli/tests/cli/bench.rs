@@ -58,7 +58,9 @@ fn figures_are_printed_even_if_file_or_comparison_fails() {
     assert_eq!(names, ["broker-1", "load-1"]);
 
     let unlike = ["--rate", "50", "--compare", "first.json"];
-    let nowhere = ["--rate", "100", "--out", "no/such/place.json"];
+    // The name of this file follows from that of the log, so it is not checked before the run.
+    std::fs::create_dir(home.path("taken.ack.hgrm")).unwrap();
+    let nowhere = ["--rate", "100", "--hdr", "taken.hlog"];
     let json = ["--rate=100", "--payload=json", "--compare", "first.json"];
     // Version 0.5 sent one repeated byte, and did not name it.
     let mut old = saved.clone();
@@ -71,6 +73,32 @@ fn figures_are_printed_even_if_file_or_comparison_fails() {
         assert_eq!((ran.code, &ran.error()["code"]), (2, &"QRT-0408".into()));
         assert_eq!(ran.objects()[0]["results"]["lost"], 0);
     }
+}
+
+#[quorate_tests::test]
+fn output_files_are_checked_before_the_run_and_left_alone() {
+    let home = Home::new();
+    std::fs::write(home.path("old.json"), "an earlier report").unwrap();
+
+    for flag in ["--out", "--hdr", "--html"] {
+        for path in ["no/such/place", "."] {
+            let refused = home.run(&["bench", "pub", flag, path]);
+            assert_eq!(refused.code, 2);
+            assert!(
+                refused.stderr.contains(&format!("cannot write {path}")),
+                "{}",
+                refused.stderr
+            );
+        }
+    }
+
+    let failed = home.run(&["bench", "pub", "--out", "old.json", "--html", "new.html"]);
+    assert!(failed.stderr.contains("no broker"), "{}", failed.stderr);
+    assert_eq!(
+        crate::process::read(&home.path("old.json")),
+        "an earlier report"
+    );
+    assert!(!home.path("new.html").exists());
 }
 
 #[quorate_tests::test]

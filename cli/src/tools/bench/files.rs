@@ -1,5 +1,6 @@
 //! Reads and writes the files of a benchmark.
 
+use std::fs::{self, File};
 use std::path::Path;
 
 use quorate_bench::{Latency, Report, Run};
@@ -8,14 +9,27 @@ use crate::failure::Failure;
 
 /// Reads an older report for `--compare`.
 pub(super) fn load(path: &Path) -> Result<Report, Failure> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| Failure::file("read", path, &error))?;
+    let text = fs::read_to_string(path).map_err(|error| Failure::file("read", path, &error))?;
     serde_json::from_str(&text).map_err(|error| {
         Failure::usage(format!(
             "{} is not a report of `quorate bench`: {error}",
             path.display()
         ))
     })
+}
+
+/// Fails if the file cannot be written, so that no run is made in vain. Leaves the file as it is,
+/// because the run may fail.
+pub(super) fn check_writable(path: &Path) -> Result<(), Failure> {
+    let checked = match fs::metadata(path) {
+        // Closing a named pipe would end the input of its reader.
+        Ok(found) if !found.is_file() && !found.is_dir() => Ok(()),
+        Ok(_) => File::options().append(true).open(path).map(drop),
+        // A link to a file that does not exist yet.
+        Err(_) if path.is_symlink() => Ok(()),
+        Err(_) => File::create_new(path).and_then(|_| fs::remove_file(path)),
+    };
+    checked.map_err(|error| Failure::file("write", path, &error))
 }
 
 pub(super) fn save_report(path: &Path, run: &Run) -> Result<(), Failure> {
@@ -41,5 +55,5 @@ pub(super) fn save_latencies(path: &Path, run: &Run) -> Result<(), Failure> {
 }
 
 pub(super) fn save(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    std::fs::write(path, content).map_err(|error| Failure::file("write", path, &error))
+    fs::write(path, content).map_err(|error| Failure::file("write", path, &error))
 }

@@ -244,6 +244,13 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     for rival in &arguments.against {
         rival.check(&params)?;
     }
+    for path in [&arguments.out, &arguments.hdr, &arguments.html]
+        .into_iter()
+        .flatten()
+    {
+        files::check_writable(path)?;
+    }
+
     runtime::run(async {
         let measured = arguments.measure(&params, invocation).await?;
         let Some(mut run) = measured else {

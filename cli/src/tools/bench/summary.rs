@@ -143,7 +143,7 @@ fn print_connections(found: &Connections, output: &Output) -> Result<(), Failure
     output.line(format_args!("{:.0} handshakes/s", found.handshakes_per_s))?;
     let memory = |bytes: Option<f64>| match bytes {
         Some(bytes) => format!("{:.1} KiB", bytes / 1024.0),
-        None => "unknown: the brokers run on other machines".to_owned(),
+        None => "unknown: a broker runs on another machine".to_owned(),
     };
     let rows = [
         ("idle", found.idle, found.broker_bytes_per_idle),
