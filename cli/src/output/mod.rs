@@ -252,7 +252,12 @@ impl Output {
             return Ok(true);
         }
         Self::prompt(format_args!("{question} [y/N] "))?;
-        Self::read_confirmation()
+
+        let mut answer = String::new();
+        io::stdin()
+            .read_line(&mut answer)
+            .map_err(|error| Failure::system("cannot read the confirmation", &error))?;
+        Ok(Self::is_yes(&answer))
     }
 
     /// Writes a question, without ending the line.
@@ -261,13 +266,9 @@ impl Output {
             .map_err(|error| Failure::system("cannot ask for confirmation", &error))
     }
 
-    /// Reads a line, and returns whether it says yes.
-    pub(crate) fn read_confirmation() -> Result<bool, Failure> {
-        let mut answer = String::new();
-        io::stdin()
-            .read_line(&mut answer)
-            .map_err(|error| Failure::system("cannot read the confirmation", &error))?;
-        Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    /// Whether the answer to a question says yes.
+    pub(crate) fn is_yes(answer: &str) -> bool {
+        matches!(answer.trim(), "y" | "Y" | "yes")
     }
 
     /// Whether a person can answer a question.

@@ -241,8 +241,8 @@ fn new_groups_name_their_limit_and_keep_it_in_an_export() {
 #[quorate_tests::test]
 fn terminal_is_asked_before_a_weaker_setting() {
     /// Runs a command at a terminal, into which its first argument is typed. What follows a `|`
-    /// is typed after the question.
-    const AT_TERMINAL: &str = "import os, subprocess, sys
+    /// is typed after the question. At a `.` the person is away for 35 s, and a `!` is Ctrl-C.
+    const AT_TERMINAL: &str = "import os, signal, subprocess, sys, time
 keyboard, terminal = os.openpty()
 early, _, late = sys.argv[1].encode().partition(b'|')
 os.write(keyboard, early)
@@ -250,7 +250,13 @@ command = subprocess.Popen(sys.argv[2:], stdin=terminal, stderr=terminal)
 shown = b''
 while late and b'[y/N]' not in shown:
     shown += os.read(keyboard, 4096)
-os.write(keyboard, late)
+for key in late:
+    if key == ord('.'):
+        time.sleep(35)
+    elif key == ord('!'):
+        command.send_signal(signal.SIGINT)
+    else:
+        os.write(keyboard, bytes([key]))
 sys.exit(command.wait())";
 
     let home = Home::new();
@@ -263,8 +269,9 @@ sys.exit(command.wait())";
         ("quorum", None, "n\n", 0),
         // Ctrl-D.
         ("leader", None, "|\x04", 1),
-        // A script with a terminal gives no answer, or its input has ended.
-        ("leader", None, "", 0),
+        ("leader", None, "|!", 130),
+        ("leader", None, "|n.\n", 1),
+        // The input of a script with a terminal has ended.
         ("none", None, "\x04", 0),
     ] {
         let file = format!("{}ack = '{ack}'", topics(1));
@@ -285,7 +292,7 @@ sys.exit(command.wait())";
         };
 
         assert_eq!(ran.status.code(), Some(code), "{ack} {answer}");
-        apply(&home, &file, "--check", code);
+        apply(&home, &file, "--check", code.min(1));
     }
 }
 

@@ -128,7 +128,7 @@ async fn apply(
         return Ok(Exit::Done);
     }
     if !arguments.yes {
-        consent::ask(plan, !weaker.is_empty(), output).await?;
+        consent::ask(plan, !weaker.is_empty()).await?;
     }
 
     let mode = ChangeMode {
