@@ -262,7 +262,11 @@ impl Failure {
         let (cause, fix) = general(self.code).unzip();
         let cause = cause.filter(|_| self.has_general_cause);
         let cause = self.cause.clone().or_else(|| cause.map(str::to_owned));
-        let help = self.help.clone().or_else(|| fix.map(str::to_owned));
+
+        // As in the text, a usage error gets no general advice, which would only describe its code.
+        let fix = fix.filter(|_| self.has_general_cause && self.exit != Exit::Usage);
+        let help = self.help.as_deref().or(fix).unwrap_or_default().to_owned();
+
         ErrorLine {
             error: ErrorBody {
                 code: self.code.to_string(),
@@ -285,12 +289,14 @@ impl fmt::Display for Failure {
             write!(f, "message {index}: ")?;
         }
         f.write_str(&self.message)?;
-        match (&self.cause, &self.help) {
-            (None, None) => Ok(()),
-            (Some(cause), None) => write!(f, "\n  {cause}"),
-            (None, Some(help)) => write!(f, "\n  help: {help}"),
-            (Some(cause), Some(help)) => write!(f, "\n  {cause}   help: {help}"),
+
+        if let Some(cause) = &self.cause {
+            write!(f, "\n  {cause}")?;
         }
+        if let Some(help) = &self.help {
+            write!(f, "\n  help: {help}")?;
+        }
+        Ok(())
     }
 }
 
@@ -387,7 +393,8 @@ struct ErrorBody {
     kind: &'static str,
     message: String,
     cause: Option<String>,
-    help: Option<String>,
+    /// Empty without advice, because released programs expect a string.
+    help: String,
     retryable: bool,
     outcome: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -413,7 +420,7 @@ mod tests {
             .with_help("quorate cert issue client alice --ca DIR");
         assert_eq!(
             failure.to_string(),
-            "error[QRT-0803]: the certificate expired\n  client.pem: 2026-11-19   \
+            "error[QRT-0803]: the certificate expired\n  client.pem: 2026-11-19\n  \
              help: quorate cert issue client alice --ca DIR"
         );
     }

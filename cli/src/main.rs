@@ -163,6 +163,7 @@ fn report_parse_error(error: &clap::Error) -> Exit {
         "" => failure,
         rest => failure.with_cause(rest),
     };
-    output.failure(&failure.with_help("quorate --help"));
+    let help = format!("{} --help", command_line::named_command());
+    output.failure(&failure.with_help(help));
     Exit::Usage
 }

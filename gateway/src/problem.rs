@@ -260,11 +260,13 @@ impl Problem {
         outcome_name(self.outcome)
     }
 
-    /// The protocol's titles name certificates, but a caller may have a token or a login.
+    /// The protocol's titles name certificates, but a caller may have a token or a login. They also
+    /// name local problems, which only the command has.
     fn title(&self) -> &'static str {
         match self.code {
             ErrorCode::IDENTITY_REJECTED => "the credentials are missing or not accepted",
             ErrorCode::REVOKED => "the credentials are no longer valid",
+            ErrorCode::INTERNAL => "the broker has a defect",
             code => code.info().map_or("error", |info| info.title),
         }
     }

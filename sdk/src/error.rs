@@ -38,7 +38,9 @@ impl Inner {
     fn help(&self) -> Option<&str> {
         self.help.as_deref().or_else(|| {
             let known = ErrorCode::ALL.iter().find(|info| info.code == self.code);
-            known.map(|info| info.fix)
+            // The fix for an invalid argument only refers to the message.
+            let helpful = known.filter(|info| info.code != ErrorCode::INVALID_ARGUMENT);
+            helpful.map(|info| info.fix)
         })
     }
 }

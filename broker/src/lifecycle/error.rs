@@ -137,6 +137,13 @@ impl StartError {
         matches!(self, Self::DataDir(DataDirError::Temporary { .. }))
     }
 
+    /// Whether another process has the data directory open.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_in_use(&self) -> bool {
+        matches!(self, Self::DataDir(DataDirError::Locked { .. }))
+    }
+
     /// Whether the data directory was copied before its broker had shut down.
     #[must_use]
     pub const fn is_copied_folder(&self) -> bool {

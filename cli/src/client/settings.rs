@@ -21,6 +21,8 @@ pub(crate) const TARGET_KEYS: [&str; 2] = ["client.servers", "client.tunnel"];
 /// How to choose a cluster.
 pub(crate) const NO_SERVERS_HELP: &str =
     "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
+const NO_IDENTITY_HELP: &str = "get a context with `quorate join TOKEN` or `quorate dev`, select one with \
+    `quorate ctx use NAME`, or name the files with --ca, --cert and --key";
 const DROPPED_TUNNEL_HELP: &str = "name a gateway of those servers with --set client.tunnel=ADDRESS; \
     without one, UDP must reach them, with client.transport=auto and an empty client.proxy";
 /// Enough to send the close message; its answer is not awaited.
@@ -411,6 +413,9 @@ impl Settings {
                 .with_cause(cause)
                 .with_help(DROPPED_TUNNEL_HELP);
         }
+        if error.code() == ErrorCode::IDENTITY_FILES && self.lacks_identity() {
+            return Failure::from(error).with_help(NO_IDENTITY_HELP);
+        }
         let source = self
             .values
             .iter()
@@ -427,6 +432,14 @@ impl Settings {
             }
             _ => Failure::from(error),
         }
+    }
+
+    /// Whether the CA, the certificate or the key is given neither as a file nor as text.
+    fn lacks_identity(&self) -> bool {
+        let has = |part: &str, form: &str| self.get(&format!("client.{part}_{form}")).is_some();
+        ["ca", "cert", "key"]
+            .iter()
+            .any(|part| !has(part, "file") && !has(part, "pem"))
     }
 
     /// Whether the settings name brokers or a tunnel.

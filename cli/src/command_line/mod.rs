@@ -21,6 +21,18 @@ pub(crate) fn parse() -> Result<CommandLine, clap::Error> {
     parse_from(std::env::args_os())
 }
 
+/// The command that the arguments of this process name, such as `quorate topic create`, even if they
+/// are not valid.
+pub(crate) fn named_command() -> String {
+    let matches = command().ignore_errors(true).try_get_matches().ok();
+    let first = matches.as_ref().and_then(ArgMatches::subcommand);
+    let subcommands = std::iter::successors(first, |(_, inner)| inner.subcommand());
+
+    let mut words = vec!["quorate"];
+    words.extend(subcommands.map(|(name, _)| name));
+    words.join(" ")
+}
+
 /// The whole command, with all options that each subcommand accepts.
 pub(crate) fn command() -> Command {
     let command = overview::group_by_task(CommandLine::command());

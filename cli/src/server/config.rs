@@ -19,11 +19,24 @@ const UNREADABLE_HELP: &str =
 /// Loads the configuration. Prints every problem before it returns an error.
 pub(crate) fn load(file: Option<&Path>, invocation: &Invocation) -> Result<Config, Failure> {
     load_for_machine(file, &variables()?, &invocation.overrides, has_ipv6).map_err(|errors| {
+        // A broker can be configured by variables and flags alone, but then they have its id.
+        let lacks_id = |error: &ConfigError| matches!(error, ConfigError::Missing { key, .. } if key == "node.id");
+        if file.is_none() && errors.iter().any(lacks_id) {
+            return no_configuration();
+        }
+
         for error in &errors {
             invocation.output.failure(&config_failure(error));
         }
         Failure::silent(Exit::Usage)
     })
+}
+
+fn no_configuration() -> Failure {
+    Failure::usage("no configuration file is given, and no variable or flag sets `node.id`").with_help(format!(
+        "name the file, as in --config {DEFAULT_FILE}; `quorate cluster create` and `quorate join` write one, \
+         and `quorate dev` starts brokers without one"
+    ))
 }
 
 /// Loads the configuration, or returns all problems as one text.

@@ -52,6 +52,9 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
         }
         StartError::Socket { listener, .. } => Failure::local(message)
             .with_help(format!("stop the program that uses this address, or set another {listener}")),
+        error if error.is_in_use() => Failure::local(message).with_help(
+            "the broker is probably running already: see `quorate cluster status`; a second broker needs another node.data_dir",
+        ),
         error if error.is_temporary() => Failure::local(message)
             .with_help("free some space, or raise the quota or limit in the message, then start again"),
         error if error.is_copied_folder() => Failure::local(message).with_help(

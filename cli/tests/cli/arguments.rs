@@ -217,3 +217,65 @@ fn closed_pipe_ends_the_command_without_an_error() {
     let ran = CommandOutput::from(command.stdout(writer).output().unwrap());
     assert_eq!((ran.code, ran.stderr.as_str()), (0, ""));
 }
+
+#[quorate_tests::test]
+fn usage_error_ends_with_the_help_of_its_subcommand() {
+    let home = Home::new();
+    for (line, command) in [
+        ("frobnicate", "quorate"),
+        ("topic frobnicate", "quorate topic"),
+        ("topic create", "quorate topic create"),
+        ("--context topic sub orders --timeout soon", "quorate sub"),
+        (
+            "-v group describe billing --no-such-flag",
+            "quorate group describe",
+        ),
+    ] {
+        let ran = home.run(&line.split(' ').collect::<Vec<_>>());
+
+        let help = format!("\n  help: {command} --help\n");
+        assert!(ran.stderr.ends_with(&help), "{line}: {}", ran.stderr);
+    }
+}
+
+#[quorate_tests::test]
+fn json_error_has_the_help_of_the_text() {
+    let home = Home::new();
+    for line in [
+        "ctx add a.b/c --servers b1:4747",
+        "cert token --servers b1:4747",
+        "join QRT1.x",
+    ] {
+        let arguments: Vec<_> = line.split(' ').collect();
+        let text = home.run(&arguments).stderr;
+
+        let error = home.run(&[&arguments[..], &["--json"]].concat()).error();
+
+        let help = text.split_once("\n  help: ").unwrap_or_default().1;
+        assert_eq!(error["help"], help.trim_end(), "{line}");
+    }
+}
+
+#[quorate_tests::test]
+fn command_without_certificates_names_its_own_flags() {
+    let ran = Home::new().run(&["topic", "list", "--servers", "localhost:4747"]);
+
+    assert_eq!(ran.code, 2);
+    assert!(
+        ran.stderr.contains("--ca, --cert and --key"),
+        "{}",
+        ran.stderr
+    );
+}
+
+#[quorate_tests::test]
+fn serve_without_a_configuration_prints_one_error() {
+    for flag in ["--init", "--check"] {
+        let ran = Home::new().run(&["serve", flag]);
+
+        assert_eq!((ran.code, ran.stderr.matches("error[").count()), (2, 1));
+        for step in ["--config", "quorate cluster create", "quorate dev"] {
+            assert!(ran.stderr.contains(step), "{}", ran.stderr);
+        }
+    }
+}

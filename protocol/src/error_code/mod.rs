@@ -211,7 +211,7 @@ codes! {
     SPOOL_LOCKED = 0x080D "SpoolLocked",
     /// The cluster lacks messages that a spool has forwarded.
     SPOOL_LOST = 0x080E "SpoolLost",
-    /// The broker has a defect.
+    /// A local problem of a command, such as a used port, or a defect of a broker or a client.
     INTERNAL = 0x0F01 "Internal",
 }
 

@@ -237,9 +237,9 @@ const TABLE: &[ErrorInfo] = table! {
     SPOOL_LOST: "the cluster lacks messages that the spool has forwarded",
         cause "The topic was restored from an older backup or created again, or the spool was moved to another cluster.",
         fix "The spool continues with later messages, and cannot send these again. `quorate spool status DIR` counts them as `lost_by_cluster`.";
-    INTERNAL: "the broker has a defect",
-        cause "The broker reached a state that should be impossible.",
-        fix "Retry a publish only with its original sequence or message id. Report the defect with the log of the broker.";
+    INTERNAL: "a local problem, such as a used port or a wrong path, or a defect",
+        cause "A command could not use something on its machine, such as a port, a directory or a file. If the error names no such thing, a broker or a client reached a state that should be impossible.",
+        fix "Correct a local problem before you try again. Otherwise, retry a publish only with its original sequence or message id, and report the defect with the log of the broker.";
 };
 
 #[cfg(test)]

@@ -77,9 +77,8 @@ fn options(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<Vec<
             continue;
         };
         let value = value.into_string().map_err(|_| {
-            Error::invalid(format!("the value of {name} is not UTF-8")).with_help(
-                "set it to UTF-8 text; a path of other bytes can be given to Client::builder()",
-            )
+            Error::invalid(format!("the value of {name} is not UTF-8"))
+                .with_help("set it to UTF-8 text, or unset it")
         })?;
         found.push(Variable {
             name,

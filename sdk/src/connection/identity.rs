@@ -187,8 +187,8 @@ impl<'a> IdentityFile<'a> {
             let message = format!("option `client.{part}_file` is not set");
             let variable = format!("QUORATE_CLIENT__{}", part.to_ascii_uppercase());
             Error::new(ErrorCode::IDENTITY_FILES, message).with_help(format!(
-                "start a cluster with `quorate dev`: Client::connect finds its certificates; or \
-                 name the file in {variable}_FILE or in the builder, or give its text in {variable}_PEM"
+                "get a context with certificates from `quorate dev` or `quorate join`; or set this \
+                 option or {variable}_FILE, or give the text of the file in {variable}_PEM"
             ))
         })?;
         Ok(Self { part, source })
