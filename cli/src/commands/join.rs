@@ -14,7 +14,7 @@ use crate::client::known_cluster::ClusterCache;
 use crate::client::settings::Settings;
 use crate::client::tunnel_file::{self, TUNNEL_KEYS};
 use crate::client::{contexts, settings};
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, without_passwords};
 use crate::host::admin_context::AdminContext;
 use crate::host::new_broker::{KnownBroker, Machine, NewBroker};
 use crate::host::{admin_context, new_broker};
@@ -182,7 +182,25 @@ fn join_as_program(
         joined.principal,
         dir.display()
     ))?;
+    if arguments.out.is_some() {
+        output.flush()?;
+        output.note(format_args!(
+            "a program connects with these variables:{}",
+            as_variables(&settings)
+        ));
+    }
     Ok(Exit::Done)
+}
+
+/// A line that a shell accepts for each setting, such as `export QUORATE_CLIENT__SERVERS='b1:4747'`.
+fn as_variables(settings: &[(String, String)]) -> String {
+    let lines = settings.iter().map(|(key, value)| {
+        let name = key.replace('.', "__").to_ascii_uppercase();
+        // A proxy's URL may have a password.
+        let value = without_passwords(value).replace('\'', r"'\''");
+        format!("\n  export QUORATE_{name}='{value}'")
+    });
+    lines.collect()
 }
 
 fn read_input() -> Result<String, Failure> {

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use quorate_tests::ReservedPorts;
 
-use crate::process::{Home, JsonProcess};
+use crate::process::{CommandOutput, Home, JsonProcess, binary};
 
 fn cluster(home: &Home) -> JsonProcess {
     let arguments = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
@@ -145,4 +145,28 @@ fn closed_cluster_keeps_the_rules_of_its_administrators() {
     drop(broker);
     let _broker = serve(&home, &created);
     assert_eq!(home.json(&["acl", "list"])["rules"], opened["rules"]);
+}
+
+#[quorate_tests::test]
+fn variables_that_join_prints_are_enough_to_connect() {
+    let (admin, app) = (Home::new(), Home::new());
+    let _dev = cluster(&admin);
+    let token = admin.json(&["cert", "token", "--name", "billing"]);
+
+    let joined = app.run(&[
+        "join",
+        token["token"].as_str().unwrap(),
+        "--out",
+        "it's here",
+    ]);
+
+    let (_, exports) = joined
+        .stderr
+        .split_once("variables:")
+        .expect(&joined.stderr);
+    assert_eq!(exports.matches("export QUORATE_CLIENT__").count(), 4);
+    let mut shell = app.program("sh");
+    shell.args(["-ec", &format!("{exports}\"$0\" topic list"), binary()]);
+    let listed = CommandOutput::of(&mut shell);
+    assert_eq!(listed.code, 0, "{}", listed.stderr);
 }
