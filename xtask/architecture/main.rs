@@ -11,6 +11,7 @@ mod fuzzed;
 mod imports;
 mod layers;
 mod libraries;
+mod log_fields;
 mod map;
 mod pages;
 mod promises;

@@ -142,7 +142,10 @@ pub(crate) async fn raise_without_topics(
 
 async fn raise(proposer: &Proposer, level: u16) {
     match proposer.propose(&Command::RaiseLevel { level }).await {
-        Ok(_) => tracing::debug!(level, "feature level raised: the cluster has no topics"),
+        Ok(_) => tracing::debug!(
+            feature_level = level,
+            "feature level raised: the cluster has no topics"
+        ),
         Err(error) => tracing::debug!(%error, "could not raise the feature level; will retry"),
     }
 }
@@ -165,7 +168,7 @@ pub(crate) async fn publish_level(
         if let Some(peers) = &directory.peers {
             peers.set_feature_level(level);
         }
-        tracing::info!(level, "the cluster has a new feature level");
+        tracing::info!(feature_level = level, "the cluster has a new feature level");
         let disk = Arc::clone(&storage);
         let data_dir = data_dir.clone();
         let save = move || {
