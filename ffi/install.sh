@@ -65,10 +65,10 @@ version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Carg
 # The compiler adds the C library and the unwinder, which has another name in a static program.
 if [ -f "$built/libquorate.a" ] && [ -f "$built/libquorate.so" ]; then
   shared=libquorate.so soname=libquorate.so.0 file=libquorate.so.$version
-  private='-lutil -lrt -lpthread -lm -ldl' rpath=''
+  private='-lutil -lrt -lpthread -lm -ldl -Wl,--gc-sections' rpath=''
 elif [ -f "$built/libquorate.a" ] && [ -f "$built/libquorate.dylib" ]; then
   shared=libquorate.dylib soname=libquorate.0.dylib file=libquorate.$version.dylib
-  private=-liconv rpath=" -Wl,-rpath,\${libdir}"
+  private='-liconv -Wl,-dead_strip' rpath=" -Wl,-rpath,\${libdir}"
 else
   refuse "${built:-the build} has no libquorate.a with a libquorate.so or libquorate.dylib; build quorate-ffi for Linux or macOS"
 fi

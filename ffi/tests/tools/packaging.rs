@@ -188,7 +188,7 @@ fn install_uses_the_names_of_macos_for_a_dylib() {
         "prefix=${pcfiledir}/../../..",
         "libdir=${prefix}/lib/arm64",
         "Libs: -L${libdir} -lquorate -Wl,-rpath,${libdir}",
-        "Libs.private: -liconv",
+        "Libs.private: -liconv -Wl,-dead_strip",
     ] {
         assert!(
             description.lines().any(|found| found == line),
@@ -277,6 +277,14 @@ fn cmake_finds_the_package() {
          find_package(quorate 0.1 CONFIG REQUIRED)\n"
         .to_owned();
     let mut programs = vec![("publish", "publish.c", "quorate::quorate")];
+    if cfg!(target_os = "linux") {
+        programs.push(("plain", "publish.c", "quorate::static"));
+        programs.push((
+            "collected",
+            "publish.c",
+            "quorate::static -Wl,--gc-sections",
+        ));
+    }
     if CC.links_statically("a static program with CMake") {
         programs.push(("publish_static", "publish.c", "quorate::static -static"));
     }
@@ -298,6 +306,11 @@ fn cmake_finds_the_package() {
     run(Command::new("cmake").arg("--build").arg(&build));
     for (program, _, _) in programs {
         run(broker.command(&build.join(program)).args(["orders", "20"]));
+    }
+
+    if cfg!(target_os = "linux") {
+        let bytes = |program| std::fs::metadata(build.join(program)).unwrap().len();
+        assert_eq!(bytes("plain"), bytes("collected"), "unused code is linked");
     }
 }
 
