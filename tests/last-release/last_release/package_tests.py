@@ -79,6 +79,7 @@ def node(new: Version, work: Path) -> None:
     command = [ROOT / "node/test.sh", "--tests-of", release]
     for name in selection.excepted:
         command += ["--skip", f"^{re.escape(name)}$"]
-    printed = run_shown(command, {"QUORATE_BIN": new.quorate, "TMPDIR": work})
+    variables = {"QUORATE_BIN": new.quorate, "TMPDIR": work}
+    printed = run_shown(command, variables) + run_shown([*command, "--browser"], variables)
 
     selection.expect_all_ran(re.findall(r"^✔ (.*) \([\d.]+ms\)$", printed, re.MULTILINE))
