@@ -122,12 +122,13 @@ const SHELL_DIRECTORIES: [&str; 8] = [
     "xtask",
 ];
 /// Each has a `pyproject.toml` that configures ruff and mypy.
-const PYTHON_PROJECTS: [&str; 8] = [
+const PYTHON_PROJECTS: [&str; 9] = [
     "python",
     "examples/shop",
     "tests/conformance",
     "tests/kubernetes",
     "tests/last-release",
+    "tests/new-user",
     "packaging",
     "bench",
     "xtask/api",

@@ -1,0 +1,1 @@
+"""Follows a new user through the manual, on hosts in namespaces."""
