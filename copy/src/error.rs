@@ -61,6 +61,17 @@ pub fn with_cluster_options(text: &str, options: &str) -> String {
 fn may_lack_space(action: &str, cause: &str) -> bool {
     (action.starts_with("write ") || action.starts_with("create "))
         && !cause.starts_with("Permission denied")
+        && !is_wrong_path(cause)
+}
+
+fn is_wrong_path(cause: &str) -> bool {
+    let causes = [
+        "Not a directory",
+        "No such file or directory",
+        "File exists",
+        "Read-only file system",
+    ];
+    causes.iter().any(|known| cause.starts_with(known))
 }
 
 impl Error {
@@ -80,6 +91,9 @@ impl Error {
             Self::Store { action, cause } if may_lack_space(action, cause) => Some(
                 "check that the store is reachable, permits the access and has space, which `quorate backup prune --keep TIME` frees; the same command continues",
             ),
+            Self::Store { cause, .. } if is_wrong_path(cause) => {
+                Some("check the path, and that its disk is mounted; the same command continues")
+            }
             Self::Store { .. } => Some(
                 "check that the store is reachable and permits the access; the same command continues",
             ),
@@ -119,11 +133,12 @@ mod tests {
 
     #[test]
     fn pruning_is_suggested_only_if_space_may_help() {
-        let (denied, full) = (13, 28);
+        let (denied, no_directory, full) = (13, 20, 28);
         for (action, code, is_suggested) in [
             ("read a", denied, false),
             ("list a", denied, false),
             ("write a", denied, false),
+            ("create a", no_directory, false),
             ("write a", full, true),
             ("create a", full, true),
         ] {

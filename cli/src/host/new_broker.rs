@@ -307,7 +307,7 @@ impl Machine {
             }
             None => (
                 config.clone(),
-                "choose another directory for a second broker",
+                "choose another directory for a second broker, with `cluster create --dir` or `join --out`",
             ),
         };
         if let Some(path) = taken.iter().find(|path| path.exists()) {

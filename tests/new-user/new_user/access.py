@@ -72,8 +72,7 @@ class Access:
             self.cluster.await_whole()
             ran = user.type("quorate pub orders late")
 
-            is_refused = again.status == WRONG_USAGE and "there is no access rule" in again.stderr
-            expect(is_refused, f"the second removal is not refused:\n{again}")
+            expect_refusal(admin, again, WRONG_USAGE, "there is no access rule", "acl list")
             expect_refusal(user, ran, FAILED, "client/billing may not publish", "acl allow")
             expect_equal("the messages", self.cluster.values("orders"), before)
 

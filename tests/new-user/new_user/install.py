@@ -78,7 +78,7 @@ class Installation:
 
             ran = root.type(text)
 
-            step = "stop .* and empty /etc/quorate" if self.has_package else "another directory"
+            step = "stop .* and empty /etc/quorate" if self.has_package else "--dir.*--out"
             expect_refusal(root, ran, WRONG_USAGE, "has a broker", step)
             expect_equal("the files in /etc/quorate", root.output(checksums), before)
 

@@ -56,7 +56,7 @@ def _of_paths(checks: Checks, root: Terminal) -> None:
     with checks.check("mistake: a wrong path of a new backup"):
         create, _ = operations.first_backup().commands(2)
         ran = root.type(re.sub(r"\S+$", "/etc/hostname/prod", create.text))
-        expect_refusal(root, ran, FAILED, "/etc/hostname/prod: Not a directory", "check that the")
+        expect_refusal(root, ran, FAILED, "/etc/hostname/prod: Not a directory", "check the path")
 
     with checks.check("mistake: a wrong path of a backup to verify"):
         _, verify = operations.first_backup().commands(2)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{AccessRule, ChangeAccess};
+use quorate::{AccessRule, ChangeAccess, ErrorCode};
 use quorate_json::RuleView;
 
 use crate::client::settings::ConnectionOptions;
@@ -149,8 +149,15 @@ pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Res
             let change = ids
                 .iter()
                 .fold(admin.change_access(), |change, id| change.remove(*id));
-            mode.apply_to(change).await?;
-            Ok(before)
+            match mode.apply_to(change).await {
+                Ok(_) => Ok(before),
+                Err(error)
+                    if error.code() == ErrorCode::INVALID_ARGUMENT && before.lacks_any(&ids) =>
+                {
+                    Err(Failure::from(error).with_help("`quorate acl list` shows the numbers"))
+                }
+                Err(error) => Err(error.into()),
+            }
         });
         let before = removed.await?;
 

@@ -69,6 +69,11 @@ impl PresentRules {
         }
     }
 
+    pub(super) fn lacks_any(&self, ids: &[u32]) -> bool {
+        ids.iter()
+            .any(|id| self.rules.iter().all(|rule| rule.id != *id))
+    }
+
     /// The rules that stay when these are removed, and that have the effect of one of them.
     pub(super) fn equal_to_removed(&self, ids: &[u32]) -> Vec<&AccessRule> {
         let (removed, mut staying): (Vec<_>, Vec<_>) =
