@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [advisories, properties, seeds, long, power-cuts, fuzzing, hunt]
+        part: [advisories, newest, properties, seeds, long, power-cuts, fuzzing, hunt]
     uses: ./.github/workflows/job.yml
     with:
       job: nightly
