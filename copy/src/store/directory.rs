@@ -47,7 +47,7 @@ impl Directory {
     pub(super) async fn lock(&mut self) -> Result<Option<File>> {
         let path = self.path.clone();
         let locked = blocking(move || {
-            let opened = create_directory(&path, None).and_then(|()| File::open(&path));
+            let opened = create_directory(&path, &path, None).and_then(|()| File::open(&path));
             let directory = opened.map_err(failed("create", &path))?;
             let found = directory.metadata().map_err(failed("read", &path))?;
             match directory.try_lock() {
@@ -134,7 +134,7 @@ impl Directory {
             None => if_exists(fs::metadata(self.path.join(HEAD)))?,
             replaced => replaced,
         };
-        create_directory(parent(path), model.as_ref())?;
+        create_directory(parent(path), &self.path, model.as_ref())?;
         let mut options = OpenOptions::new();
         let mut file = options
             .write(true)
@@ -278,17 +278,17 @@ fn place(partial: &Path, path: &Path, expected: &Expected) -> io::Result<bool> {
     Ok(true)
 }
 
-/// `model` is a file of the backup, whose owner the new directories get.
-fn create_directory(path: &Path, model: Option<&Metadata>) -> io::Result<()> {
+/// `model` is a file of the backup in `root`, whose owner the new directories get.
+fn create_directory(path: &Path, root: &Path, model: Option<&Metadata>) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     if !parent(path).try_exists()? {
-        create_directory(parent(path), model)?;
+        create_directory(parent(path), root, model)?;
     }
     match (DirBuilder::new().mode(0o700).create(path), model) {
         (Err(error), _) if !path.is_dir() => return Err(error),
-        (Ok(()), Some(model)) => adopt_directory(path, parent(path), model)?,
+        (Ok(()), Some(model)) => adopt_directory(path, root, model)?,
         _ => {}
     }
     File::open(parent(path))?.sync_all()
@@ -308,4 +308,31 @@ fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| Error::store(format!("{verb} {}", path.display()), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn new_directory_gets_the_mode_of_the_backup_when_its_parent_is_new_too() {
+        let root = tempfile::tempdir().unwrap();
+        let store = Directory::new(root.path().to_owned());
+        store.put(HEAD, Bytes::new(), false).await.unwrap();
+        fs::set_permissions(root.path(), Permissions::from_mode(0o755)).unwrap();
+        fs::set_permissions(root.path().join(HEAD), Permissions::from_mode(0o640)).unwrap();
+        // Another write has created it, and has not set its mode yet.
+        DirBuilder::new()
+            .mode(0o700)
+            .create(root.path().join("a"))
+            .unwrap();
+
+        store.put("a/b/file", Bytes::new(), false).await.unwrap();
+
+        let created = fs::metadata(root.path().join("a/b")).unwrap();
+        assert_eq!(created.mode() & 0o777, 0o750);
+    }
 }

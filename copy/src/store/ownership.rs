@@ -14,8 +14,9 @@ pub(super) fn adopt_file(file: &File, model: &Metadata) -> io::Result<()> {
     adopt(file, &file.metadata()?, model, model.mode() & 0o777)
 }
 
-/// Opens a new directory to those who may use both its parent and the file `model`.
-pub(super) fn adopt_directory(path: &Path, parent: &Path, model: &Metadata) -> io::Result<()> {
+/// Opens a new directory to those who may use both the backup's `root` and the file `model`. Its
+/// parent says nothing, because another write may have just created that.
+pub(super) fn adopt_directory(path: &Path, root: &Path, model: &Metadata) -> io::Result<()> {
     let directory = File::open(path)?;
     let (own, named) = (directory.metadata()?, fs::symlink_metadata(path)?);
     // Root must not give away what a link of the backup's owner points to.
@@ -23,7 +24,7 @@ pub(super) fn adopt_directory(path: &Path, parent: &Path, model: &Metadata) -> i
         return Err(io::Error::other("a new directory was replaced"));
     }
     let searchable = (model.mode() & 0o777) | ((model.mode() & 0o444) >> 2);
-    let mode = (own.mode() & 0o7777) | (searchable & fs::metadata(parent)?.mode());
+    let mode = (own.mode() & 0o7777) | (searchable & fs::metadata(root)?.mode());
     adopt(&directory, &own, model, mode)
 }
 
