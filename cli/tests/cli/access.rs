@@ -6,11 +6,11 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use quorate_tests::eventually_blocking;
+use quorate_tests::{could_not_run, eventually_blocking};
 use rustix::process::Signal;
 
 use crate::https::HttpsCaller;
-use crate::process::{CommandOutput, Home, JsonProcess};
+use crate::process::{CommandOutput, Home, JsonProcess, binary, read};
 
 fn cluster(home: &Home) -> JsonProcess {
     let mut dev = JsonProcess::start(&mut home.command(&[
@@ -535,6 +535,7 @@ async fn user_of_a_topic_needs_no_right_to_make_sure_that_it_exists() {
         ("orders", "{}", 200),
         ("orders", r#"{"partitions":1}"#, 200),
         ("orders", r#"{"partitions":2}"#, 409),
+        ("orders", r#"{"partition":1}"#, 400),
         ("orders.new", "{}", 403),
         ("secret", "{}", 403),
     ] {
@@ -550,4 +551,51 @@ async fn user_of_a_topic_needs_no_right_to_make_sure_that_it_exists() {
             .len(),
         2
     );
+}
+
+#[quorate_tests::test]
+fn access_can_be_withdrawn_over_a_link_that_is_too_narrow_for_all_rules() {
+    const NARROW: &str = "tc qdisc replace dev lo root tbf rate 256kbit burst 16000 limit 300000";
+    const SCRIPT: &str = r#"
+        "$0" acl apply half.toml >/dev/null && "$0" acl apply all.toml >/dev/null
+        $NARROW
+        for change in "remove 2" "deny client/thief all"; do
+            "$0" acl $change --set client.request_timeout_ms=10s
+        done
+        tc qdisc del dev lo root
+        "$0" acl list >listed"#;
+    let home = Home::new();
+    let isolated = |script: &str| {
+        let mut command = home.program("unshare");
+        command.args(["--user", "--map-root-user", "--net", "sh", "-ec"]);
+        command.arg(format!("ip link set lo up mtu 1500; {script}"));
+        command.env("NARROW", NARROW);
+        command
+    };
+    if !isolated("$NARROW")
+        .output()
+        .is_ok_and(|probe| probe.status.success())
+    {
+        return could_not_run(
+            "access over a narrow link",
+            "needs unshare, ip, tc and a user namespace",
+        );
+    }
+
+    let rule = |number| {
+        format!(
+            "[[rule]]\nallow = 'client/service-{number:060}'\nto = ['publish']\non = ['orders']\n"
+        )
+    };
+    for (file, rules) in [("half.toml", 475), ("all.toml", 950)] {
+        std::fs::write(home.path(file), (0..rules).map(rule).collect::<String>()).unwrap();
+    }
+
+    let mut command = isolated(r#"exec "$0" dev --nodes 1 -- sh -ec "$1" "$0""#);
+    let ran = CommandOutput::of(command.args([binary(), SCRIPT]));
+
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    let rules = read(&home.path("listed"));
+    assert!(!rules.contains("rule 2:") && rules.contains("rule 3:"));
+    assert!(rules.contains("deny client/thief all"));
 }

@@ -142,7 +142,11 @@ async fn create(
             let probe = app.unrestricted_client().admin().create_topic(&topic);
             match with_named(probe, &named).dry_run().await {
                 Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => error,
-                Err(error) if error.is_retryable() => return Err(error.into()),
+                Err(error)
+                    if error.is_retryable() || error.code() == ErrorCode::INVALID_ARGUMENT =>
+                {
+                    return Err(error.into());
+                }
                 _ => return Err(denial),
             }
         }

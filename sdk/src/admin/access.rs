@@ -99,8 +99,18 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn access_rules(&self) -> Result<AccessRules> {
+        self.access_rules_concerning("").await
+    }
+
+    /// The rules whose principals include these; all rules for an empty text. The future may be
+    /// dropped at any time.
+    ///
+    /// # Errors
+    /// As for [`Self::access_rules`].
+    #[doc(hidden)]
+    pub async fn access_rules_concerning(&self, principals: &str) -> Result<AccessRules> {
         let request = ListAccessRules {
-            principal: Text::clipped(""),
+            principal: text("principal of an access rule", principals)?,
         };
         let list: AccessRuleList = self.ask(rpc::LIST_ACCESS_RULES, &request).await?;
         Ok(AccessRules {

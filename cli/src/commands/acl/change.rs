@@ -123,7 +123,7 @@ pub(super) fn add(
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();
-        let added = add_missing(&admin, &wanted, mode).await?;
+        let added = add_missing(&admin, &arguments.principals, &wanted, mode, output).await?;
 
         print(&added.rules, output)?;
         output.flush()?;
@@ -145,7 +145,7 @@ pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Res
     runtime::run(async {
         let removed = settings.with_client(async |client| {
             let admin = client.admin();
-            let before = PresentRules::read(&admin).await?;
+            let before = PresentRules::read(&admin, "").await;
             let change = ids
                 .iter()
                 .fold(admin.change_access(), |change, id| change.remove(*id));
@@ -176,6 +176,7 @@ pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Res
         }
         output.flush()?;
 
+        before.warn_if_unread(output);
         for rule in before.equal_to_removed(&ids) {
             output.remark(
                 &format!("an equal rule stays in force: {}", RuleLine(rule)),

@@ -5,10 +5,13 @@ use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
 use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::wanted::WantedRule;
 use crate::failure::Failure;
+use crate::output::Output;
 
 /// How often an addition starts over because other administrators change the rules at the same
 /// time. The next attempt tolerates their changes, and so can add a rule that they have just added.
 const CONFLICTS_MAX: usize = 8;
+/// A change with this version has no precondition. It is also that of rules that were not read.
+const ANY_VERSION: u64 = 0;
 
 /// The rules that an addition has asked for.
 #[derive(Debug)]
@@ -19,33 +22,43 @@ pub(crate) struct AddedRules {
     pub(super) existing: Vec<u32>,
 }
 
-/// Adds those of the rules that the cluster lacks.
+/// Adds those of the rules that the cluster lacks. They all have these `principals`.
 pub(crate) async fn add_missing(
     admin: &Admin,
+    principals: &str,
     wanted: &[WantedRule],
     mode: ChangeMode,
+    output: &Output,
 ) -> Result<AddedRules, Failure> {
-    let mut present = PresentRules::read(admin).await?;
-    for _ in 0..CONFLICTS_MAX {
+    let mut present = PresentRules::read(admin, principals).await;
+    let mut conflicts = 0;
+    loop {
         // Even a change without a new rule is proposed: it proves that the list was current.
-        let change = admin.change_access().if_version(present.version);
-        match present.add(wanted, mode.apply_to(change)).await {
-            Err(error) if error.code() == ErrorCode::PRECONDITION_FAILED => {}
-            result => return Ok(result?),
+        let version = if conflicts < CONFLICTS_MAX {
+            present.version
+        } else {
+            ANY_VERSION
+        };
+        let change = mode.apply_to(admin.change_access().if_version(version));
+        match present.add(wanted, change).await {
+            Ok(added) => {
+                present.warn_if_unread(output);
+                return Ok(added);
+            }
+            Err(error)
+                if error.code() == ErrorCode::PRECONDITION_FAILED && version != ANY_VERSION =>
+            {
+                conflicts += 1
+            }
+            Err(error) => return Err(error.into()),
         }
 
-        let refused_version = present.version;
-        present = PresentRules::read(admin).await?;
-        if present.version == refused_version {
+        present = PresentRules::read(admin, principals).await;
+        if present.version == version {
             // Either rules are on trial, or this broker is behind and may list a removed rule.
             present = PresentRules::default();
-            break;
         }
     }
-
-    Ok(present
-        .add(wanted, mode.apply_to(admin.change_access()))
-        .await?)
 }
 
 /// The rules before a change.
@@ -53,19 +66,34 @@ pub(crate) async fn add_missing(
 pub(super) struct PresentRules {
     version: u64,
     rules: Vec<AccessRule>,
+    /// Why `rules` is empty.
+    failure: Option<quorate::Error>,
 }
 
 impl PresentRules {
-    /// A principal that may not read the rules gets none, because the refusal of its change names
-    /// the right that it needs.
-    pub(super) async fn read(admin: &Admin) -> Result<Self, Failure> {
-        match admin.access_rules().await {
-            Ok(list) => Ok(Self {
+    /// Reads the rules that concern these principals, or all for an empty text. A failure must not
+    /// prevent the change: a long list can fail on a link that still carries a removal.
+    pub(super) async fn read(admin: &Admin, principals: &str) -> Self {
+        match admin.access_rules_concerning(principals).await {
+            Ok(list) => Self {
                 version: list.version,
                 rules: list.rules,
-            }),
-            Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => Ok(Self::default()),
-            Err(error) => Err(error.into()),
+                failure: None,
+            },
+            Err(error) => Self {
+                failure: Some(error),
+                ..Self::default()
+            },
+        }
+    }
+
+    /// Warns after a change if nothing is known about equal rules.
+    pub(super) fn warn_if_unread(&self, output: &Output) {
+        if let Some(error) = &self.failure {
+            output.remark(
+                &format!("could not look for equal rules: {error}"),
+                "check `quorate acl list`, because access stays as long as one rule allows it",
+            );
         }
     }
 

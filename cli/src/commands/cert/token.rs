@@ -146,7 +146,7 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
             dry_run: true,
             trial: None,
         };
-        add_missing(&admin, &rules, check).await?;
+        add_missing(&admin, &principal, &rules, check, output).await?;
     }
     let wanted = admin
         .create_join_token(&principal, &request.request)
@@ -158,7 +158,7 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     };
     let created: NewJoinToken = wanted.await?;
     if !rules.is_empty() {
-        add_missing(&admin, &rules, ChangeMode::default()).await?;
+        add_missing(&admin, &principal, &rules, ChangeMode::default(), output).await?;
     }
     let brokers = admin.cluster().await?.brokers;
     let addresses = brokers.iter().map(|broker| broker.client_address.as_str());
