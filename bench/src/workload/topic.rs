@@ -56,7 +56,7 @@ impl<'a> Topic<'a> {
         let run = context::run_number();
         let brokers = brokers(client).await?;
         let name = match &params.topic {
-            Some(topic) => topic.clone(),
+            Some(topic) => client.admin().topic(topic).await?.summary.name,
             None => create(client, params, run).await?,
         };
         let topic = Self {

@@ -58,7 +58,13 @@ fn print(explanation: &Explanation, invocation: &Invocation) -> Result<(), Failu
     ))?;
     output.line(format_args!("  cause    {}", explanation.cause))?;
     output.line(format_args!("  fix      {}", explanation.fix))?;
-    let retry = if explanation.retryable { "yes" } else { "no" };
+    let retry = if explanation.kind == ErrorCode::INTERNAL.name() {
+        "not after a local problem; otherwise yes"
+    } else if explanation.retryable {
+        "yes"
+    } else {
+        "no"
+    };
     output.line(format_args!("  retry    {retry}"))?;
     // The outcome of a code is its default; an error with this code may say otherwise.
     let outcome = match explanation.outcome {

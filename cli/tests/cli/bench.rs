@@ -102,6 +102,16 @@ fn output_files_are_checked_before_the_run_and_left_alone() {
 }
 
 #[quorate_tests::test]
+fn missing_topic_is_named_at_once() {
+    let ran = Home::new().run(&["bench", "pub", "--nodes", "1", "--topic", "none", "--json"]);
+
+    assert_eq!(
+        (ran.code, &ran.error()["kind"]),
+        (1, &"UnknownTopic".into())
+    );
+}
+
+#[quorate_tests::test]
 fn brokers_run_the_named_program() {
     let home = Home::new();
     let with = |program: &str| {
