@@ -210,7 +210,7 @@ async fn authorize(
     let may = |permission| app.host().check(caller, permission, access.topic).is_ok();
     if required.admits_users_of_topic
         && may(Permission::Describe)
-        && (may(Permission::Publish) || may(Permission::Read))
+        && (may(Permission::Publish) || may(Permission::Subscribe))
     {
         return Ok(());
     }
