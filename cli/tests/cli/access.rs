@@ -458,7 +458,11 @@ fn concurrent_commands_all_add_their_rules() {
     std::thread::scope(|scope| {
         for number in 0..COMMANDS {
             let home = &home;
-            scope.spawn(move || home.json(&["acl", "allow", &format!("client/c{number}"), "see"]));
+            scope.spawn(move || {
+                let principal = format!("client/c{number}");
+                let added = home.json(&["acl", "allow", &principal, "see"]);
+                assert_eq!(added["rules"][0]["principals"], principal.as_str());
+            });
         }
     });
 

@@ -101,15 +101,15 @@ impl Metadata {
         let command = command(AccessCommand {
             version: change.version,
             remove: change.remove.to_vec(),
-            add: added,
+            add: added.clone(),
         });
         if change.dry_run {
             let mut state = self.shared.applied.state.read().clone();
             state.apply(command)?;
-            return Ok(changed(state.topology.access_rules(), change));
+            return Ok(changed(state.topology.access_rules(), &added));
         }
         self.propose_and_apply(command).await?;
-        Ok(changed(&self.access_rules(), change))
+        Ok(changed(&self.access_rules(), &added))
     }
 
     /// Proposes a command and waits briefly until this broker has applied it. Every broker applies
@@ -164,13 +164,23 @@ impl Policy for AppliedPolicy {
     }
 }
 
-/// The newest rules of the cluster are those that were just added.
-fn changed(rules: &AccessRules, change: &ChangeAccessRules) -> AccessRulesChanged {
-    let first = rules.rules.len().saturating_sub(change.add.len());
-    let added = rules.rules.iter().skip(first);
+/// The reply to a change that has added `wanted`. These need not be the newest rules, because this
+/// broker may have applied later changes too.
+fn changed(rules: &AccessRules, wanted: &[AccessRule]) -> AccessRulesChanged {
+    let mut newest_first = rules.rules.iter().rev();
+    let find = |wanted: &AccessRule| {
+        newest_first.find(|rule| {
+            AccessRule {
+                id: rule.id,
+                ..wanted.clone()
+            } == **rule
+        })
+    };
+    let added: Vec<_> = wanted.iter().rev().filter_map(find).collect();
+
     AccessRulesChanged {
         version: rules.version,
-        added: Bounded::clipped(added.map(to_text)),
+        added: Bounded::clipped(added.into_iter().rev().map(to_text)),
     }
 }
 
@@ -210,4 +220,35 @@ fn parse(text: &AccessRuleText) -> Result<AccessRule, MetadataError> {
         on: on.to_owned(),
         note: text.note.as_str().to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(id: u32, principals: &str) -> AccessRule {
+        AccessRule {
+            id,
+            denies: false,
+            principals: principals.to_owned(),
+            actions: Actions::parse("see").unwrap(),
+            on: "*".to_owned(),
+            note: String::new(),
+        }
+    }
+
+    #[test]
+    fn reply_has_the_own_rules_when_a_later_change_is_applied_too() {
+        let (own, later) = ("client/own", "client/later");
+        let rules = AccessRules {
+            version: 3,
+            last_id: 4,
+            rules: vec![rule(1, own), rule(2, own), rule(3, own), rule(4, later)],
+        };
+
+        let reply = changed(&rules, &[rule(0, own), rule(0, own)]);
+
+        let ids: Vec<_> = reply.added.iter().map(|rule| rule.id).collect();
+        assert_eq!(ids, [2, 3]);
+    }
 }
