@@ -468,7 +468,7 @@ test('shared request is in the trace of no caller, and gives its own to no messa
   assert.deepEqual((await take(2, client.subscribe('untraced', { from: 'earliest' }))).map(({ headers }) => headers), [{}, {}]);
 });
 
-test('CommonJS build fails over in another context with fake timers, as under Jest', { timeout: 60_000 }, async () => {
+test('CommonJS build fails over in another context, as under Jest', { timeout: 60_000 }, async () => {
   const fakeTimers = { setTimeout: () => ({ unref: () => undefined }), clearTimeout: () => undefined };
   const context = createContext({ process, Buffer, URL, URLSearchParams, AbortController, performance, ...fakeTimers });
   const [require, modules] = [createRequire(import.meta.url), new Map<string, object>()];
