@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::broker::TestBroker;
-use crate::compilers::CXX;
+use crate::compilers::{CXX, program_file};
 use crate::support;
 use crate::support::run;
 
@@ -12,7 +12,7 @@ use crate::support::run;
 const ADVICE: &str = "std::string_view";
 
 fn build(name: &str, into: &Path) -> PathBuf {
-    let source = support::workspace().join(format!("ffi/tests/library/programs/{name}.cpp"));
+    let source = program_file(&format!("ffi/tests/library/programs/{name}.cpp"));
     CXX.build(&source, CXX.sanitizers(name), into)
 }
 

@@ -1,14 +1,14 @@
 //! Where warnings go in a program that has closed or redirected standard error.
 
 use crate::broker::TestBroker;
-use crate::compilers::CC;
+use crate::compilers::{CC, program_file};
 use crate::support;
 
 #[quorate_tests::test]
 fn file_with_descriptor_2_gets_warnings_only_as_the_log() {
     let broker = TestBroker::new();
     let dir = support::scratch();
-    let source = support::workspace().join("ffi/tests/library/programs/descriptor.c");
+    let source = program_file("ffi/tests/library/programs/descriptor.c");
     let program = CC.build(&source, &[], dir.path());
     let file = dir.path().join("file");
 
