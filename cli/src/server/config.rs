@@ -19,9 +19,7 @@ const UNREADABLE_HELP: &str =
 /// Loads the configuration. Prints every problem before it returns an error.
 pub(crate) fn load(file: Option<&Path>, invocation: &Invocation) -> Result<Config, Failure> {
     load_for_machine(file, &variables()?, &invocation.overrides, has_ipv6).map_err(|errors| {
-        // A broker can be configured by variables and flags alone, but then they have its id.
-        let lacks_id = |error: &ConfigError| matches!(error, ConfigError::Missing { key, .. } if key == "node.id");
-        if file.is_none() && errors.iter().any(lacks_id) {
+        if file.is_none() && is_unconfigured(&errors) {
             return no_configuration();
         }
 
@@ -30,6 +28,17 @@ pub(crate) fn load(file: Option<&Path>, invocation: &Invocation) -> Result<Confi
         }
         Failure::silent(Exit::Usage)
     })
+}
+
+/// Variables and flags alone can configure a broker, but then they have its id. A misspelled one
+/// must still be reported.
+fn is_unconfigured(errors: &[ConfigError]) -> bool {
+    let missing_keys = errors.iter().map(|error| match error {
+        ConfigError::Missing { key, .. } => Some(key.as_str()),
+        _ => None,
+    });
+    let keys: Option<Vec<_>> = missing_keys.collect();
+    keys.is_some_and(|keys| keys.contains(&"node.id"))
 }
 
 fn no_configuration() -> Failure {

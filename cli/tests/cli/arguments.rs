@@ -279,3 +279,15 @@ fn serve_without_a_configuration_prints_one_error() {
         }
     }
 }
+
+#[quorate_tests::test]
+fn serve_without_a_file_names_a_misspelled_setting() {
+    let ran = Home::new().run(&["serve", "--check", "--set", "node.idd=1"]);
+
+    assert_eq!(ran.code, 2);
+    assert!(
+        ran.stderr.contains("did you mean `node.id`?"),
+        "{}",
+        ran.stderr
+    );
+}
