@@ -8,7 +8,7 @@ use quorate_json::RuleView;
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;
-use crate::commands::acl::change::ChangeMode;
+use crate::commands::acl::mode::ChangeMode;
 use crate::commands::acl::rule::{FileRule, RuleLine, RulesFile};
 use crate::commands::acl::wanted::WantedRule;
 use crate::commands::acl::{change, scope};

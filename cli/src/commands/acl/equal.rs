@@ -2,7 +2,7 @@
 
 use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
 
-use crate::commands::acl::change::ChangeMode;
+use crate::commands::acl::mode::ChangeMode;
 use crate::commands::acl::wanted::WantedRule;
 use crate::failure::Failure;
 use crate::output::Output;

@@ -4,6 +4,7 @@ mod apply;
 mod change;
 mod equal;
 mod list;
+mod mode;
 mod open_cluster;
 mod rule;
 mod scope;
@@ -13,8 +14,8 @@ mod trial;
 mod wanted;
 
 pub(super) use crate::commands::acl::apply::{RulesDifference, wanted_rules};
-pub(super) use crate::commands::acl::change::ChangeMode;
 pub(super) use crate::commands::acl::equal::add_missing;
+pub(super) use crate::commands::acl::mode::ChangeMode;
 pub(crate) use crate::commands::acl::open_cluster::OpenCluster;
 pub(super) use crate::commands::acl::rule::{FileRule, RuleLine, rules_as_toml};
 pub(super) use crate::commands::acl::wanted::WantedRule;
