@@ -12,15 +12,12 @@ use rustix::process::Signal;
 use crate::https::HttpsCaller;
 use crate::process::{CommandOutput, Home, JsonProcess, binary, read};
 
+fn start_dev(home: &Home) -> JsonProcess {
+    JsonProcess::start(&mut home.command(&["dev", "--nodes", "1", "--base-port", "0", "--json"]))
+}
+
 fn cluster(home: &Home) -> JsonProcess {
-    let mut dev = JsonProcess::start(&mut home.command(&[
-        "dev",
-        "--nodes",
-        "1",
-        "--base-port",
-        "0",
-        "--json",
-    ]));
+    let mut dev = start_dev(home);
     dev.event("ready");
     dev
 }
@@ -491,14 +488,7 @@ fn removal_names_an_equal_rule_that_stays() {
 #[quorate_tests::test]
 async fn user_of_a_topic_needs_no_right_to_make_sure_that_it_exists() {
     let (admin, app) = (Home::new(), Home::new());
-    let mut dev = JsonProcess::start(&mut admin.command(&[
-        "dev",
-        "--nodes",
-        "1",
-        "--base-port",
-        "0",
-        "--json",
-    ]));
+    let mut dev = start_dev(&admin);
     let ready = dev.event("ready");
     let gateway = ready["brokers"][0]["gateway"]
         .as_str()

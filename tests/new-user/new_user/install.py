@@ -12,6 +12,8 @@ from new_user.pages import Command, Section
 PAGE = "docs/operations/install.md"
 FIRST_START = "quorate serve .* --init$"
 LATER_START = r"quorate serve --config \S+$"
+# On a host, for a broker that is started by hand.
+BROKER_LOG = "/var/log/quorate.log"
 
 
 def without_package() -> Section:
@@ -114,11 +116,11 @@ class Installation:
 def _start(root: Terminal, command: str) -> None:
     """systemd stands in for the terminal in which the user leaves the broker running."""
     print(f"{root.host}# {command} &", flush=True)
-    log = "--property=StandardOutput=truncate:/root/broker.log"
+    log = f"--property=StandardOutput=truncate:{BROKER_LOG}"
     root.output(f"systemd-run --unit=by-hand --collect --service-type=exec {log} {command}")
 
     def is_ready() -> None:
-        ran = root.run("cat broker.log")
+        ran = root.run(f"cat {BROKER_LOG}")
         expect("broker is ready" in ran.stdout, f"the broker of {root.host} is not ready:\n{ran}")
 
     eventually(is_ready)
