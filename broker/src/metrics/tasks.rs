@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::catalogue::Metrics;
@@ -72,10 +73,19 @@ impl Metrics {
         task: Task,
         work: impl Future + Send + 'static,
     ) {
+        self.start_boxed(tracker, task, Box::pin(work.map(drop)));
+    }
+
+    /// Not generic, so that tokio's code for a task is compiled once, and not for each caller.
+    fn start_boxed(
+        self: &Arc<Self>,
+        tracker: &TaskTracker,
+        task: Task,
+        work: BoxFuture<'static, ()>,
+    ) {
         let metrics = Arc::clone(self);
         let work = Sliced::new(work, task.is_for_client);
 
-        // An `async` block would have room for `work` twice.
         tracker.spawn(AssertUnwindSafe(work).catch_unwind().map(move |ended| {
             if ended.is_err() {
                 metrics.note_panic(task);
