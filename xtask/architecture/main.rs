@@ -6,6 +6,7 @@
 
 #[path = "../src/build_directory.rs"]
 mod build_directory;
+mod builds;
 mod dependencies;
 mod fuzzed;
 mod imports;

@@ -3,8 +3,8 @@
 use crate::task;
 use crate::task::Result;
 
-const DOC: &str =
-    "doc --workspace --features rivals,quorate-json/schema --no-deps --locked --quiet";
+/// With the features of the lint `clippy`, so that both use one check of the dependencies.
+const DOC: &str = "doc --workspace --features rivals,shop --no-deps --locked --quiet";
 
 /// Tests the comparison, and fails if rustdoc warns or a line of the released listings does not
 /// hold. Leaves out Node.

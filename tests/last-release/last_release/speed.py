@@ -74,7 +74,8 @@ def run(old: Version, new: Version, work: Path) -> None:
     print(f"new / old, with the profiles {' / '.join(profiles)}, an MTU of 1,500 and {USUAL}")
     if len(set(profiles)) > 1:
         print(
-            "the profiles differ; to compare the code, pass the programs of `cargo build --release`"
+            "the profiles differ; to compare the code, pass the programs of "
+            "`cargo build --release -p quorate-cli -p quorate-ffi`"
         )
 
     for row in WORKLOADS:

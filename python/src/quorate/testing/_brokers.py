@@ -58,7 +58,7 @@ def program() -> str:
         missing = f"QUORATE_BIN names {named}, which" if named else "the program quorate"
         raise FileNotFoundError(
             f"{missing} is not an executable file{'' if named else ' on the PATH'}; build it with "
-            "`cargo build --release --bin quorate`, and name target/release/quorate in QUORATE_BIN"
+            "`cargo build --release -p quorate-cli`, and name target/release/quorate in QUORATE_BIN"
         )
     return os.path.abspath(found)
 
