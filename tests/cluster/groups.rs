@@ -4,38 +4,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorate::{Client, Group, GroupRecord, Message};
+use quorate_tests::workers::{JOBS, LONG_SESSION, join, publish_jobs, take};
 use quorate_tests::{
     Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually, topic,
 };
-
-const JOBS: usize = 20;
-/// A session that outlasts every restart of a test.
-const LONG_SESSION: Duration = PATIENCE;
-
-async fn publish_jobs(brokers: &Brokers) -> Client {
-    let client = brokers.client().await;
-    topic::create(&client, 1).await;
-    brokers.wait_in_sync(&client, "orders").await;
-    topic::publish(&client, 0, 0..JOBS, 0).await;
-    client
-}
-
-async fn join(client: &Client, session: Duration) -> Group {
-    let joining = client
-        .group("workers")
-        .topics(["orders"])
-        .set("group.order", "none")
-        .session_timeout(session);
-    joining.await.unwrap()
-}
-
-async fn take(group: &mut Group, count: usize) -> Vec<GroupRecord> {
-    let mut jobs = Vec::new();
-    for _ in 0..count {
-        jobs.push(group.next().await.unwrap().unwrap());
-    }
-    jobs
-}
 
 /// Otherwise the records that it has acknowledged last would be delivered again.
 #[quorate_tests::test]
@@ -50,43 +22,6 @@ async fn leaving_member_waits_for_the_next_leader() {
     group.close().await;
     let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
-}
-
-#[quorate_tests::test]
-async fn member_keeps_its_jobs_when_all_brokers_restart() {
-    let mut brokers = ClusterPlan::of(3).start().await;
-    let client = publish_jobs(&brokers).await;
-    let mut group = join(&client, LONG_SESSION).await;
-    let mut jobs = take(&mut group, JOBS).await;
-    jobs.drain(..JOBS / 2).for_each(GroupRecord::ack);
-    group.commit().await.unwrap();
-    brokers.kill_all().await;
-    brokers.restart_all().await;
-
-    let other = brokers.client().await;
-    let receipt = other.publish("orders", "later").await.unwrap();
-    assert_eq!(Some(take(&mut group, 1).await[0].offset), receipt.offset);
-    for job in jobs {
-        job.ack_wait().await.unwrap();
-    }
-}
-
-#[quorate_tests::test]
-async fn ack_is_confirmed_only_when_a_majority_is_back() {
-    let mut brokers = ClusterPlan::of(3).start().await;
-    let client = publish_jobs(&brokers).await;
-    let mut group = join(&client, LONG_SESSION).await;
-    let job = take(&mut group, 1).await.remove(0);
-    let leader = brokers.leader(&client, "orders", 0).await;
-    for follower in brokers.ids().into_iter().filter(|id| *id != leader) {
-        brokers.kill(follower).await;
-    }
-    let mut confirmed = pin!(job.ack_wait());
-    // Long enough for a leader that does not wait for its followers.
-    let early = tokio::time::timeout(Duration::from_millis(500), &mut confirmed).await;
-    assert!(early.is_err(), "{early:?}");
-    brokers.restart_all().await;
-    confirmed.await.unwrap();
 }
 
 /// An earlier leader that is only cut off may confirm the member's session for two more election

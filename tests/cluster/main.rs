@@ -37,7 +37,6 @@ mod pause;
 mod placement;
 mod removal;
 mod retention;
-mod rolling;
 mod snapshot;
 mod stale_leader;
 mod standby;

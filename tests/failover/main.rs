@@ -1,9 +1,12 @@
-//! Kills `quorate serve` processes under load. `tests/cluster` has the other faults.
+//! Kills and restarts `quorate serve` processes under load. `tests/cluster` has the other faults.
 #![expect(
     clippy::expect_used,
     reason = "a failing test should stop where it fails"
 )]
 
+mod disk;
+mod groups;
+mod rolling;
 mod single_broker;
 mod three_brokers;
 

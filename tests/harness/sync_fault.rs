@@ -65,8 +65,12 @@ impl SyncFault {
     /// Compiles the library.
     ///
     /// # Errors
-    /// This machine cannot compile it; the text says why.
+    /// This machine cannot compile or preload it; the text says why.
     pub fn prepare(dir: &Path) -> Result<Self, String> {
+        if !cfg!(target_os = "linux") {
+            return Err("only Linux preloads the library".to_owned());
+        }
+
         let source = dir.join("sync_fault.c");
         let library = dir.join("sync_fault.so");
         fs::write(&source, SOURCE).unwrap();

@@ -6,17 +6,19 @@ use std::path::Path;
 use crate::source;
 
 const PROMISES: &str = "docs/reference/exact-guarantees.md";
+const SUMMARY: &str = "docs/guarantees.md";
 const TESTS: &str = "docs/internals/tests-of-guarantees.md";
 
 /// The promises whose rows say that they have no test.
 const UNTESTED: [&str; 2] = ["O11", "O9"];
 
 /// Where the named tests are.
-const TESTED: [&str; 10] = [
+const TESTED: [&str; 11] = [
     "broker/src",
     "broker/tests",
     "cli/tests",
     "copy/tests",
+    "ffi/tests",
     "gateway/src",
     "gateway/tests",
     "protocol/src",
@@ -24,6 +26,15 @@ const TESTED: [&str; 10] = [
     "storage",
     "tests",
 ];
+
+/// The targets of `cargo test --workspace` that run brokers: the manifest, the name and the
+/// directory of each.
+type QuickTargets = &'static [(&'static str, &'static str, &'static str)];
+const QUICK_WITH_RUST: QuickTargets = &[
+    ("broker/Cargo.toml", "broker", "broker/tests/broker"),
+    ("cli/Cargo.toml", "failover", "tests/failover"),
+];
+const QUICK_WITH_C: QuickTargets = &[("ffi/Cargo.toml", "library", "ffi/tests/library")];
 
 #[test]
 fn every_promise_has_tests() {
@@ -92,6 +103,28 @@ fn tests_of_promises_are_not_left_to_the_full_run() {
 }
 
 #[test]
+fn every_guarantee_has_a_quick_test_with_rust_and_with_c() {
+    let summary = page(SUMMARY);
+    let titles = summary.lines().filter_map(|line| line.strip_prefix("**"));
+    let titles: Vec<_> = titles.filter_map(|rest| rest.split_once(".**")).collect();
+    assert!(titles.len() > 5, "hardly any guarantee: {titles:?}");
+
+    let table = page(TESTS);
+    let quick = [QUICK_WITH_RUST, QUICK_WITH_C].map(tests_of);
+    for (title, _) in titles {
+        let start = format!("| {title} | ");
+        let row = table.lines().find_map(|line| line.strip_prefix(&start));
+        let cells: Vec<_> = row.expect(&start).split(" | ").map(named).collect();
+
+        assert_eq!(cells.len(), quick.len(), "{title}");
+        for (named, quick) in cells.iter().zip(&quick) {
+            assert!(!named.is_empty(), "{title}: a cell names no test");
+            assert!(named.is_subset(quick), "{title}: not quick: {named:?}");
+        }
+    }
+}
+
+#[test]
 fn a_name_is_the_last_part_of_a_path_and_a_setting_is_none() {
     let found = named(
         "| `retention_bytes` | `broker a::b::x_is_so`, `no_y_is_lost`, `storage log::tear` |",
@@ -131,6 +164,23 @@ fn named(text: &str) -> BTreeSet<String> {
     last.filter(|name| name.matches('_').count() >= 2)
         .map(str::to_owned)
         .collect()
+}
+
+/// The functions of those targets that run without being named.
+fn tests_of(targets: QuickTargets) -> BTreeSet<String> {
+    let mut tests = BTreeSet::new();
+    for (manifest, name, directory) in targets {
+        let manifest: toml::Table = page(manifest).parse().expect("TOML");
+        let listed = manifest.get("test").and_then(toml::Value::as_array);
+        let is_left_out = listed.into_iter().flatten().any(|target| {
+            target.get("name") == Some(&(*name).into()) && target.get("test") == Some(&false.into())
+        });
+
+        if !is_left_out {
+            collect(&source::workspace().join(directory), &mut tests);
+        }
+    }
+    tests
 }
 
 fn collect(directory: &Path, tests: &mut BTreeSet<String>) {

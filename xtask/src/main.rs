@@ -1,4 +1,5 @@
-//! `cargo xtask`: generates files, runs the linters, and builds packages and the manual.
+//! `cargo xtask`: generates files, runs the linters and the slow tests, and builds packages and
+//! the manual.
 //!
 //! The crate has no dependencies, so that it compiles in seconds.
 
@@ -12,12 +13,11 @@
 mod api;
 mod build_directory;
 mod generate;
-#[cfg(test)]
-mod left_out;
 mod lint;
 mod package;
 mod platforms;
 mod site;
+mod slow_tests;
 mod task;
 mod tutorial;
 
@@ -45,6 +45,10 @@ cargo xtask package NAME [DIR] [--target TRIPLE] [--profile dev|release|dist|pgo
   TRIPLE is x86_64- or aarch64- with unknown-linux-gnu (glibc 2.28), unknown-linux-musl, or on a Mac
   apple-darwin. For Linux, pip installs Zig and auditwheel in target/package-tools.
 
+cargo xtask slow-tests [ARGUMENT...]
+  Runs the slow tests with an optimised broker and client. The arguments go to `cargo test`, such as a
+  part of a test's name. The targets: {}.
+
 cargo xtask tutorial BINARY
   Types the commands of docs/start.md with this `quorate`, and compares their output with the page.
 ",
@@ -52,6 +56,7 @@ cargo xtask tutorial BINARY
         task::list(generate::DECISIONS),
         task::list(lint::LINTS),
         task::list(package::PACKAGES),
+        slow_tests::TARGETS.join(", "),
     )
 }
 
@@ -71,6 +76,7 @@ fn run(arguments: &[&str]) -> Result {
         ["generate", names @ ..] => generate::run(names),
         ["lint", names @ ..] => lint::run(names),
         ["package", name, arguments @ ..] => package::run(name, arguments),
+        ["slow-tests", arguments @ ..] => slow_tests::run(arguments),
         ["tutorial", binary] => tutorial::run(&std::path::absolute(binary)?),
         _ => Err(format!("expected one of the following commands.\n\n{}", help()).into()),
     }

@@ -7,13 +7,14 @@ use std::time::Duration;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ConnectionError, Endpoint};
 use quorate_broker::auth::TrustDomain;
-use quorate_broker::clock::{Clock, SystemClock};
+use quorate_broker::clock::Clock;
 use quorate_broker::config::TlsMaterial;
 use quorate_broker::transport::{
     BindError, BrokerTls, Connection, Crypto, EndpointParts, Limits, Listener, ListenerConfig,
     Timings,
 };
 use quorate_protocol::ErrorCode;
+use quorate_tests::ShiftedClock;
 use rcgen::ExtendedKeyUsagePurpose;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{ClientConfig, RootCertStore};
@@ -21,26 +22,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::authority::{Authority, Identity, Leaf};
-
-/// The machine's clock, shifted by a fixed number of microseconds.
-#[derive(Debug)]
-pub(crate) struct ShiftedClock(SystemClock, i64);
-
-impl ShiftedClock {
-    pub(crate) fn by_micros(micros: i64) -> Self {
-        Self(SystemClock::new(), micros)
-    }
-}
-
-impl Clock for ShiftedClock {
-    fn now_micros(&self) -> u64 {
-        self.0.now_micros().checked_add_signed(self.1).unwrap()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic()
-    }
-}
 
 /// The settings of a listener.
 #[derive(Default)]
@@ -202,7 +183,7 @@ pub(crate) fn listen(
     tracker: &TaskTracker,
 ) -> Result<Listener, BindError> {
     let shift = setup.clock_shift_days * 86_400 * 1_000_000;
-    let clock: Arc<dyn Clock> = Arc::new(ShiftedClock(SystemClock::new(), shift));
+    let clock: Arc<dyn Clock> = ShiftedClock::by_micros(shift);
     let cluster = TrustDomain::parse("prod").unwrap();
     let tls = BrokerTls::load(&material, cluster, Crypto::aws_lc(), Arc::clone(&clock))?;
     let config = ListenerConfig {

@@ -9,8 +9,7 @@ use quorate_certs::Role;
 use quorate_tests::{eventually, with_long_timeouts};
 
 use crate::renewal::issue;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const TILL: &str = "team-a/till";
 const CRM: &str = "team-b/crm";

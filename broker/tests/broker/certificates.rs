@@ -4,9 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_protocol::{BrokerState, ClusterStatus, ErrorCode, TopicSettings};
+use quorate_tests::ShiftedClock;
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::clocks::Shifted;
 use crate::monitor;
 use crate::world::{Site, broker_and_client};
 
@@ -38,7 +38,7 @@ fn reports_expiry(status: &ClusterStatus, id: u16) -> bool {
 async fn broker_with_an_expired_certificate_leads_nothing() {
     let mut brokers = Brokers::new(3);
     brokers.issue_certificate(3, DAY);
-    let clock = Shifted::ahead(Duration::ZERO);
+    let clock = ShiftedClock::ahead(Duration::ZERO);
     for id in 1..=3 {
         brokers.set_clock(id, clock.clone());
     }

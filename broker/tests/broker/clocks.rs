@@ -1,54 +1,16 @@
 //! Brokers on machines with a wrong clock.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use quorate::{BrokerId, Client, MessageId, PartitionId, Receipt};
-use quorate_broker::clock::Clock;
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_protocol::{Alarm, ClusterStatus};
-use quorate_tests::eventually;
+use quorate_tests::{ShiftedClock, eventually};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const HOUR: Duration = Duration::from_secs(3_600);
-
-/// The machine's clock, shifted by a number of microseconds.
-#[derive(Debug)]
-pub(crate) struct Shifted {
-    machine: Arc<dyn Clock>,
-    ahead_micros: AtomicI64,
-}
-
-impl Shifted {
-    pub(crate) fn ahead(time: Duration) -> Arc<Self> {
-        let clock = Self {
-            machine: Environment::machine().clock,
-            ahead_micros: AtomicI64::new(0),
-        };
-        clock.shift(time);
-        Arc::new(clock)
-    }
-
-    pub(crate) fn shift(&self, ahead: Duration) {
-        let micros = i64::try_from(ahead.as_micros()).unwrap();
-        self.ahead_micros.store(micros, Ordering::Relaxed);
-    }
-}
-
-impl Clock for Shifted {
-    fn now_micros(&self) -> u64 {
-        let ahead = self.ahead_micros.load(Ordering::Relaxed);
-        self.machine.now_micros().checked_add_signed(ahead).unwrap()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.machine.monotonic()
-    }
-}
 
 /// Checks that a record has the true time of its publication, although the clock of its leader is
 /// wrong.
@@ -95,7 +57,7 @@ async fn lead(client: &Client, broker: BrokerId) {
 #[quorate_tests::test]
 async fn clock_that_is_hours_ahead_expires_no_message_id() {
     let mut brokers = Brokers::new(3);
-    brokers.set_clock(2, Shifted::ahead(5 * HOUR));
+    brokers.set_clock(2, ShiftedClock::ahead(5 * HOUR));
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     client
@@ -121,7 +83,7 @@ async fn clock_that_is_hours_ahead_expires_no_message_id() {
 
 #[quorate_tests::test]
 async fn clock_that_jumps_for_a_moment_dates_no_record() {
-    let (site, clock) = (Site::new(), Shifted::ahead(Duration::ZERO));
+    let (site, clock) = (Site::new(), ShiftedClock::ahead(Duration::ZERO));
     let environment = Environment {
         clock: clock.clone(),
         ..site.environment()

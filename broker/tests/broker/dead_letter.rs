@@ -3,8 +3,7 @@
 use quorate::{Client, Event, Group, Record, Start};
 use quorate_broker::Broker;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 async fn start(site: &Site, topics: &[&str], jobs: &[&str]) -> (Broker, Client) {
     let broker = site.start().await;

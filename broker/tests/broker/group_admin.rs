@@ -7,10 +7,9 @@ use quorate_broker::InitMode;
 use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
-use crate::failing_jobs::{member, next, position, publish, start};
+use crate::job_topic::{member, next, position, publish, start};
 use crate::monitor::until;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 fn address(text: &str) -> RecordAddress {
     text.parse().unwrap()

@@ -13,8 +13,7 @@ use quorate_tests::eventually;
 use tracing::{Instrument, Span};
 
 use crate::journal::Journal;
-use crate::sdk::connect;
-use crate::world::{Site, broker_and_client};
+use crate::world::{Site, broker_and_client, connect};
 
 async fn start(site: &Site, jobs: &[&str]) -> (Broker, Client) {
     let broker = site.start().await;

@@ -6,8 +6,7 @@ use quorate_protocol::{
     ProducerEpoch, SetGroup, StreamType, Text, TopicId,
 };
 
-use crate::sdk::connect;
-use crate::world::{Site, broker_and_client};
+use crate::world::{Site, broker_and_client, connect};
 
 const LIMIT: &str = "retry_attempts_max";
 const DEAD_LETTER: (&str, &str) = ("dead_letter", "failed");

@@ -9,8 +9,7 @@ use quorate_broker::auth::{Principal, TrustDomain};
 use quorate_broker::{Broker, InitMode};
 
 use crate::monitor::value;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 /// Each topic gets `jobs` records.
 async fn start(site: &Site, topics: &[&str], jobs: usize) -> (Broker, Client) {

@@ -7,8 +7,7 @@ use quorate::{Client, Commit, ErrorCode, Group, GroupRecord, Message, Start};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 async fn start(site: &Site, partitions: u32) -> (Broker, Client) {
     let broker = site.start().await;

@@ -6,8 +6,7 @@ use quorate::{Client, Group, GroupRecord, JobQuery, JobState, Message, Start};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const ORDERS: [&str; 3] = ["partition", "key", "none"];
 const DAY: Duration = Duration::from_secs(86_400);

@@ -12,7 +12,7 @@ use quorate_protocol::TopicId;
 use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
-use crate::failing_jobs::{member, next, position, publish, start};
+use crate::job_topic::{member, next, position, publish, start};
 use crate::world::Site;
 
 const HOUR: Duration = Duration::from_secs(3_600);

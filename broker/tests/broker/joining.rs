@@ -7,8 +7,7 @@ use quorate_broker::Broker;
 use quorate_certs::{ClientFiles, SigningRequest};
 use quorate_tests::with_long_timeouts;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 fn site() -> Site {
     let site = Site::new();

@@ -11,8 +11,7 @@ use quorate::{Client, Group, Message};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const KEYS: u64 = 10;
 

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use quorate::{ErrorCode, Message, Partitioner};
 use quorate_protocol::{MessageId, partition_of_key};
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 #[quorate_tests::test]
 async fn get_finds_every_acknowledged_value() {

@@ -8,8 +8,7 @@ use quorate_storage::{Crash, SimulatedStorage};
 use quorate_tests::BrokerRun;
 use tokio::sync::mpsc;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const MESSAGES: usize = 3000;
 const MESSAGES_PER_LIFE: usize = 400;

@@ -34,6 +34,7 @@ mod group_moves;
 mod group_settings;
 mod groups;
 mod job_rules;
+mod job_topic;
 mod jobs;
 mod joining;
 mod journal;

@@ -8,8 +8,7 @@ use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
 use crate::client::create;
-use crate::sdk::connect;
-use crate::world::{Site, broker_and_client};
+use crate::world::{Site, broker_and_client, connect};
 
 /// The value of a metric, whose name includes its labels; 0 if it is not exported.
 pub(crate) fn value(monitor: &Monitor, name: &str) -> f64 {

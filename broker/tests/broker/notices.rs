@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use quorate::{Commit, PartitionChange, Start};
 use quorate_tests::eventually;
 
-use crate::failing_jobs::{member, next, start};
+use crate::job_topic::{member, next, start};
 use crate::world::Site;
 
 #[quorate_tests::test]

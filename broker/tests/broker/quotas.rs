@@ -12,8 +12,7 @@ use quorate_tests::{eventually, with_long_timeouts};
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const KIB: u64 = 1_024;

@@ -10,8 +10,7 @@ use quorate_certs::{Authority, IssueRequest, Role};
 use quorate_tests::{PATIENCE, eventually, with_long_timeouts};
 
 use crate::brokers::status_when;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 

@@ -13,8 +13,7 @@ use quorate_tests::{client_builder, with_long_timeouts};
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -2,8 +2,7 @@
 
 use quorate::{Client, End, ErrorKind, Start, Storage};
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 async fn values(client: &Client, from: Start) -> Vec<String> {
     let subscribed = client.subscribe("news").from(from).until(End::Tail);

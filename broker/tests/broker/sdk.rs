@@ -1,23 +1,11 @@
 //! The Rust client with a complete broker.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate::{Client, End, ErrorKind, Message, MessageId, Outcome, Start};
 use quorate_broker::InitMode;
-use quorate_tests::with_long_timeouts;
 
-use crate::world::Site;
-
-pub(crate) async fn connect(site: &Site, address: SocketAddr) -> Client {
-    let (ca, cert, key) = site.admin_files();
-    let builder = with_long_timeouts(Client::builder())
-        .servers(&format!("quorate://{}", address))
-        .ca_file(ca)
-        .cert_file(cert)
-        .key_file(key);
-    builder.await.unwrap()
-}
+use crate::world::{Site, connect};
 
 #[quorate_tests::test]
 async fn published_records_are_delivered_once_and_in_order() {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use quorate::{ErrorCode, Event, Outcome};
 use quorate_tests::PATIENCE;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 #[quorate_tests::test]
 async fn objects_fail_if_their_client_closes_during_an_outage() {

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use quorate::{Client, Start, Storage};
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 struct Unpark(Thread);
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 use quorate::{Client, End, ErrorCode, Start, TopicsSubscription};
 
 use crate::access;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 /// Longer than a test may last: a record that waits for it makes the test fail.
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -9,8 +9,7 @@ use quorate_broker::metrics::{Span, SpanSink};
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_tests::eventually;
 
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const PARENT: u64 = 0x00f0_67aa_0ba9_02b7;

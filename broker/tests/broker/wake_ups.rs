@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use quorate::Message;
 use quorate_protocol::matches_pattern;
 
-use crate::failing_jobs::next;
-use crate::sdk::connect;
-use crate::world::Site;
+use crate::job_topic::next;
+use crate::world::{Site, connect};
 
 #[quorate_tests::test]
 async fn members_get_every_partition_that_matches() {

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_broker::Broker;
 use quorate_certs::{Initialised, Issued, Role};
-use quorate_tests::{SingleBroker, now};
+use quorate_tests::{SingleBroker, now, with_long_timeouts};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -133,4 +133,15 @@ pub(crate) async fn broker_and_client(site: &Site) -> (Broker, Client) {
     let broker = site.start().await;
     let client = site.client(broker.client_address()).await;
     (broker, client)
+}
+
+/// The Rust client, with the administrator's identity.
+pub(crate) async fn connect(site: &Site, address: SocketAddr) -> quorate::Client {
+    let (ca, cert, key) = site.admin_files();
+    let builder = with_long_timeouts(quorate::Client::builder())
+        .servers(&format!("quorate://{address}"))
+        .ca_file(ca)
+        .cert_file(cert)
+        .key_file(key);
+    builder.await.unwrap()
 }

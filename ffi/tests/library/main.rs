@@ -6,11 +6,11 @@
 )]
 
 mod broker;
-#[expect(dead_code, reason = "only the target `tools` links statically")]
+#[expect(dead_code, reason = "the targets `cpp` and `tools` use the rest")]
 mod compilers;
-mod cpp_habits;
 mod examples;
 mod failover;
+mod guarantees;
 mod header;
 mod identity;
 mod programs;

@@ -7,16 +7,13 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
-use crate::compilers::{CC, CXX, program_file};
+use crate::compilers::{CC, program_file};
 use crate::support;
 use crate::support::run;
 
-fn source(file: &str) -> PathBuf {
-    program_file("ffi/tests/library/programs").join(file)
-}
-
-fn program(name: &str, options: &[&str], dir: &TempDir) -> PathBuf {
-    CC.build(&source(&format!("{name}.c")), options, dir.path())
+pub(crate) fn program(name: &str, options: &[&str], dir: &TempDir) -> PathBuf {
+    let source = program_file(&format!("ffi/tests/library/programs/{name}.c"));
+    CC.build(&source, options, dir.path())
 }
 
 /// Builds a program, runs it against a broker and returns its output.
@@ -28,12 +25,6 @@ fn run_program(name: &str, options: &[&str]) -> String {
 /// Runs a program under the sanitisers, or plain where they do not work.
 fn run_sanitized(name: &str) {
     run_program(name, CC.sanitizers(name));
-}
-
-fn run_cpp_program(name: &str, options: &[&str]) {
-    let (broker, dir) = (TestBroker::new(), support::scratch());
-    let program = CXX.build(&source(&format!("{name}.cpp")), options, dir.path());
-    run(&mut broker.command(&program));
 }
 
 #[quorate_tests::test]
@@ -59,20 +50,6 @@ fn group_gets_each_answer_of_its_members() {
 #[quorate_tests::test]
 fn jobs_have_reasons_delays_notices_and_tables() {
     run_sanitized("jobs");
-}
-
-#[quorate_tests::test]
-fn cpp_group_answers_for_its_handler() {
-    if CXX.works("the C++ classes") {
-        run_cpp_program("classes", CXX.sanitizers("classes"));
-    }
-}
-
-#[quorate_tests::test]
-fn cpp_values_own_what_they_need() {
-    if CXX.works("the ownership of C++ values") {
-        run_cpp_program("ownership", CXX.sanitizers("ownership"));
-    }
 }
 
 #[quorate_tests::test]
@@ -133,14 +110,6 @@ fn forked_child_connects_but_cannot_use_parents_handles() {
     let sanitizers = CC.sanitizers("forking");
     if !sanitizers.is_empty() {
         run_program("forking", sanitizers);
-    }
-}
-
-#[quorate_tests::test]
-fn calls_work_while_a_thread_or_the_process_exits() {
-    if CXX.works("calls during an exit") {
-        // Plain, because the sanitisers add their own steps to the exit of a thread or a process.
-        run_cpp_program("exiting", &[]);
     }
 }
 

@@ -1,6 +1,6 @@
 """Runs the release's C and C++ programs with the library of this checkout.
 
-The tests in ffi/tests/library build and run them. They are those of this checkout, because the
+The tests in ffi/tests build and run them. They are those of this checkout, because the
 release's would have to be compiled together with its broker.
 """
 
@@ -31,7 +31,8 @@ def _released_tests(release: Path) -> dict[str, str]:
     """The body of each test. Those in header.rs read the header, and run no program."""
     return {
         f"{file.stem}::{name}": body
-        for file in release.glob("ffi/tests/library/*.rs")
+        for target in ("library", "cpp")
+        for file in release.glob(f"ffi/tests/{target}/*.rs")
         if file.name != "header.rs"
         for name, body in TEST.findall(file.read_text())
     }
@@ -40,8 +41,8 @@ def _released_tests(release: Path) -> dict[str, str]:
 def _run_tests(names: list[str], variables: Variables) -> list[str]:
     """Returns the tests that have passed."""
     # With the whole workspace, the features are those of `cargo test --workspace`.
-    command = ["cargo", "test", "--workspace", "--locked", "--test", "library", "--"]
-    command += ["--format=pretty", "--color=never", "--exact", *names]
+    command = ["cargo", "test", "--workspace", "--locked", "--test", "library", "--test", "cpp"]
+    command += ["--", "--format=pretty", "--color=never", "--exact", *names]
     printed = run_shown(command, variables, cwd=ROOT)
     return re.findall(r"^test (\S+) \.\.\. ok$", printed, re.MULTILINE)
 

@@ -1,4 +1,5 @@
 //! Random faults. The environment variable `SEEDS` sets the number of runs, `SEED` the first seed.
+//! `SEED_FACTOR`, which CI sets, multiplies the number that each test names.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -23,15 +24,18 @@ fn add(total: &mut Stats, stats: Stats) {
     total.early += stats.early;
 }
 
+fn number_in(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().expect(variable))
+}
+
 fn run(name: &str, seeds: u64, steps: usize, make: impl Fn(u64) -> Sim) -> Stats {
-    let given = std::env::var("SEEDS")
-        .ok()
-        .map(|seeds| seeds.parse().expect("SEEDS is a number"));
-    let first = std::env::var("SEED")
-        .ok()
-        .map_or(0, |seed| seed.parse().expect("SEED is a number"));
+    let first = number_in("SEED").unwrap_or(0);
+    let usual = seeds * number_in("SEED_FACTOR").unwrap_or(1);
+    let count = number_in("SEEDS").unwrap_or(usual);
+
     let mut total = Stats::default();
-    for seed in first..first + given.unwrap_or(seeds) {
+    for seed in first..first + count {
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let mut sim = make(seed);
             for _ in 0..steps {
@@ -52,13 +56,13 @@ const VOTERS: [u64; 3] = [1, 2, 3];
 
 #[test]
 fn crashes_lose_nothing_that_was_acknowledged() {
-    let total = run("restart", 80, 800, |seed| Sim::new(seed, &VOTERS));
+    let total = run("restart", 20, 800, |seed| Sim::new(seed, &VOTERS));
     assert!(total.crashes > 0 && total.acked > 0 && total.conflicts > 0 && total.ahead > 0);
 }
 
 #[test]
 fn logs_are_equal_after_retention_and_snapshots() {
-    let total = run("retention", 60, 2000, |seed| {
+    let total = run("retention", 15, 2000, |seed| {
         let mut sim = Sim::new(seed, &VOTERS);
         sim.trimming = true;
         sim
@@ -69,7 +73,7 @@ fn logs_are_equal_after_retention_and_snapshots() {
 /// The leader trims at the ends of its own segments, which other replicas do not have.
 #[test]
 fn replicas_with_different_segments_are_trimmed_and_agree() {
-    let total = run("resized", 60, 2000, |seed| {
+    let total = run("resized", 15, 2000, |seed| {
         let mut sim = Sim::new(seed, &VOTERS);
         sim.trimming = true;
         sim.nodes.values_mut().for_each(|node| node.resized = true);
@@ -81,14 +85,14 @@ fn replicas_with_different_segments_are_trimmed_and_agree() {
 /// No entries are kept in memory: they are read from disk for followers and for applying.
 #[test]
 fn cold_entries_are_fetched() {
-    let total = run("cold", 60, 1500, |seed| Sim::with_tail(seed, &VOTERS, 0));
+    let total = run("cold", 15, 1500, |seed| Sim::with_tail(seed, &VOTERS, 0));
     assert!(total.fetches > 0 && total.headers > 0);
 }
 
 /// Replica 3 loses its disk. Replica 4 replaces it: as a learner, then by a joint change.
 #[test]
 fn a_dead_disk_is_replaced_under_faults() {
-    let total = run("membership", 60, 1000, |seed| {
+    let total = run("membership", 15, 1000, |seed| {
         let mut sim = Sim::with_tail(seed, &VOTERS, if seed % 2 == 0 { 0 } else { 1 << 20 });
         sim.trimming = true;
         for _ in 0..500 {
@@ -102,7 +106,7 @@ fn a_dead_disk_is_replaced_under_faults() {
 
 #[test]
 fn duplicated_messages_do_no_harm_during_transfers() {
-    let total = run("unruly", 120, 1200, |seed| {
+    let total = run("unruly", 30, 1200, |seed| {
         let mut sim = Sim::with_tail(seed, &VOTERS, if seed % 3 == 0 { 0 } else { 1 << 20 });
         sim.reordering = true;
         sim.transferring = true;
@@ -115,7 +119,7 @@ fn duplicated_messages_do_no_harm_during_transfers() {
 /// With more voters, a majority is ahead of the leader's own disk more often.
 #[test]
 fn five_voters_agree() {
-    let total = run("five", 40, 1500, |seed| {
+    let total = run("five", 10, 1500, |seed| {
         let mut sim = Sim::new(seed, &[1, 2, 3, 4, 5]);
         sim.transferring = true;
         sim.trimming = true;
@@ -128,7 +132,7 @@ fn five_voters_agree() {
 /// committed when it began.
 #[test]
 fn reads_are_never_stale_when_leaders_change() {
-    let total = run("reads", 120, 1500, |seed| {
+    let total = run("reads", 30, 1500, |seed| {
         let mut sim = Sim::with_tail(seed, &VOTERS, if seed % 3 == 0 { 0 } else { 1 << 20 });
         sim.reading = true;
         sim.transferring = true;
@@ -142,7 +146,7 @@ fn reads_are_never_stale_when_leaders_change() {
 /// Processes crash at any time, and nothing is flushed. A restart must find all that was written.
 #[test]
 fn crashed_process_loses_nothing_of_an_unflushed_log() {
-    let total = run("weak", 60, 1000, |seed| {
+    let total = run("weak", 15, 1000, |seed| {
         let mut sim = Sim::new(seed, &VOTERS);
         sim.nodes.values_mut().for_each(|node| node.weak = true);
         for id in VOTERS {

@@ -27,7 +27,7 @@ use quorate_protocol::{
     PeerBody, PeerHello, PeerHelloAck, PeerMessage, PeerPurpose, ReplicaId, StorageId, Term,
 };
 use quorate_storage::{KnownStarts, SimulatedStorage, StartHistory, Storage};
-use quorate_tests::ReservedPorts;
+use quorate_tests::{ReservedPorts, ShiftedClock};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::Notify;
@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::authority::{Authority, Identity, Leaf};
-use crate::world::{Client, Refusal, ShiftedClock, dial_from, material};
+use crate::world::{Client, Refusal, dial_from, material};
 
 /// The CAs and the broker addresses of a cluster.
 pub(super) struct Cluster {
@@ -207,7 +207,7 @@ impl Cluster {
     pub(super) fn start_with(&self, id: u16, setup: Setup, identity: &Identity) -> Node {
         let tracker = TaskTracker::new();
         let stop = CancellationToken::new();
-        let clock: Arc<dyn Clock> = Arc::new(ShiftedClock::by_micros(setup.clock_shift_us));
+        let clock: Arc<dyn Clock> = ShiftedClock::by_micros(setup.clock_shift_us);
         let material = material(&self.peers, &self.clients, identity);
         let cluster = TrustDomain::parse(setup.cluster).unwrap();
         let tls = BrokerTls::load(&material, cluster, Crypto::aws_lc(), clock.clone());

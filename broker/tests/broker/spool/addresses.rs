@@ -7,7 +7,7 @@ use quorate_tests::PATIENCE;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
-use crate::spool::{Station, TOPIC, all, message};
+use crate::spool::station::{Station, TOPIC, all, message};
 
 /// Passes datagrams between a client and the broker, from the loopback address that `host` names.
 /// What the broker sends to an earlier address is lost. Counts the bytes for the broker.

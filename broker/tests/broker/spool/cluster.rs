@@ -11,7 +11,7 @@ use quorate_protocol::partition_of_key;
 use quorate_tests::PATIENCE;
 
 use crate::brokers::Brokers;
-use crate::spool::{
+use crate::spool::station::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, number, records,
     sorted,
 };
@@ -213,7 +213,7 @@ async fn restart(station: Station, meanwhile: impl FnOnce(&Path)) -> Station {
     site.wait_for_files();
     meanwhile(&site.data_dir());
     let broker = site.start().await;
-    let admin = crate::sdk::connect(&site, broker.client_address()).await;
+    let admin = crate::world::connect(&site, broker.client_address()).await;
     Station {
         site,
         broker,

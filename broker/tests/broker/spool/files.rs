@@ -11,7 +11,7 @@ use quorate_storage::Crash;
 use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
-use crate::spool::{
+use crate::spool::station::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, offline, sorted,
 };
 

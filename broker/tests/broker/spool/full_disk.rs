@@ -10,7 +10,7 @@ use quorate_storage::Crash;
 use quorate_tests::{PATIENCE, eventually};
 
 use crate::spool::simulated::SimulatedDirectory;
-use crate::spool::{Station, accept, all, exceptions, forward, message, records};
+use crate::spool::station::{Station, accept, all, exceptions, forward, message, records};
 
 const RESERVE: &str = "spool.reserve";
 
@@ -148,7 +148,7 @@ async fn refused_call_leaves_its_space_to_smaller_ones() {
 #[quorate_tests::test]
 async fn files_and_reserve_grow_with_the_spool() {
     let dir = tempfile::tempdir().unwrap();
-    let spool = crate::spool::offline(dir.path()).await.unwrap();
+    let spool = crate::spool::station::offline(dir.path()).await.unwrap();
     let len = |name: &str| std::fs::metadata(dir.path().join(name)).unwrap().len() >> 10;
     for _ in 0..28 {
         spool.send(vec![1; 512 << 10]).await.unwrap();

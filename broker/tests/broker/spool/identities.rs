@@ -12,7 +12,7 @@ use quorate_protocol::{
 use quorate_tests::PATIENCE;
 
 use crate::renewal::issue;
-use crate::spool::{
+use crate::spool::station::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, sorted,
 };
 use crate::world::Site;

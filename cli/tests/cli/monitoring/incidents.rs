@@ -204,8 +204,8 @@ async fn each_incident_leads_from_its_alert_to_its_cause() {
     let scratch = tempfile::tempdir().unwrap();
     let has_promtool = Command::new("promtool").arg("--version").output().is_ok();
     let disk = match SyncFault::prepare(scratch.path()) {
-        Ok(disk) if has_promtool && cfg!(target_os = "linux") => disk,
-        Ok(_) => return could_not_run("incidents", "it needs Linux and promtool"),
+        Ok(disk) if has_promtool => disk,
+        Ok(_) => return could_not_run("incidents", "it needs promtool"),
         Err(why) => return could_not_run("incidents", &why),
     };
     disk.set_flush_ms(0);

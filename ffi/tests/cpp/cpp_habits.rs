@@ -1,20 +1,14 @@
 //! Runs C++ programs that reuse a message, or write "no limit" as C does.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::broker::TestBroker;
-use crate::compilers::{CXX, program_file};
-use crate::support;
+use crate::compilers::CXX;
 use crate::support::run;
+use crate::{build, sanitized, support};
 
 /// Only the warning of a reused message has this text.
 const ADVICE: &str = "std::string_view";
-
-fn build(name: &str, into: &Path) -> PathBuf {
-    let source = program_file(&format!("ffi/tests/library/programs/{name}.cpp"));
-    CXX.build(&source, CXX.sanitizers(name), into)
-}
 
 fn warnings_on_stderr(command: &mut Command) -> usize {
     let output = command.output().unwrap();
@@ -31,7 +25,7 @@ fn cpp_message_warns_once_when_its_copy_may_be_stale() {
     }
     let broker = TestBroker::new();
     let dir = support::scratch();
-    let program = build("reuse", dir.path());
+    let program = build("reuse", &sanitized("reuse"), dir.path());
     let command = || broker.command(&program);
 
     assert_eq!(warnings_on_stderr(command().arg("ordinary")), 0);
@@ -65,6 +59,7 @@ fn cpp_minus_one_waits_except_in_next_and_poll() {
     }
     let broker = TestBroker::new();
     let dir = support::scratch();
+    let program = build("no_limit", &sanitized("no_limit"), dir.path());
 
-    run(&mut broker.command(&build("no_limit", dir.path())));
+    run(&mut broker.command(&program));
 }

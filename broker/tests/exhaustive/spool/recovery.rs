@@ -16,7 +16,7 @@ use quorate_storage::Crash;
 use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
-use crate::spool::{Station, TOPIC, accept, all, exceptions, message, sorted};
+use crate::spool::station::{Station, TOPIC, accept, all, exceptions, message, sorted};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
