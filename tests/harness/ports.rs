@@ -1,9 +1,11 @@
 //! Ports for programs that bind them later, or bind them again after a restart.
 
-use std::fmt;
+use std::io::Read;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::{fmt, io};
 
 /// The kernel chooses ports from 32,768 and `quorate dev` from 12,000, so only a test can take
 /// these.
@@ -39,14 +41,7 @@ impl ReservedPorts {
 
     fn at(first: u16) -> Option<Self> {
         let lock = crate::platform::try_lock(&format!("quorate-test-ports-{first}"))?;
-        // A service of the machine may have one of them, or a process of a finished test that is
-        // still exiting.
-        let is_free = |port| {
-            let address = (Ipv4Addr::LOCALHOST, port);
-            UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
-        };
-        let all_free = (first..first + BLOCK_PORTS).all(is_free);
-        all_free.then_some(Self { first, _lock: lock })
+        are_free(first..first + BLOCK_PORTS).then_some(Self { first, _lock: lock })
     }
 
     /// The first port.
@@ -54,6 +49,23 @@ impl ReservedPorts {
     pub const fn first(&self) -> u16 {
         self.first
     }
+}
+
+/// A service of the machine may have one of these ports, or a process of a finished test that is
+/// still exiting.
+fn are_free(mut ports: Range<u16>) -> bool {
+    let (mut reader, writer) = io::pipe().unwrap();
+
+    let all_free = ports.all(|port| {
+        let address = (Ipv4Addr::LOCALHOST, port);
+        UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
+    });
+
+    // A process that another thread has started meanwhile keeps these sockets bound until its
+    // `exec`. It keeps the pipe open for as long.
+    drop(writer);
+    reader.read_to_end(&mut Vec::new()).unwrap();
+    all_free
 }
 
 impl fmt::Display for ReservedPorts {
@@ -64,6 +76,8 @@ impl fmt::Display for ReservedPorts {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
 
     #[test]
@@ -71,5 +85,21 @@ mod tests {
         let ports = ReservedPorts::take();
         assert!(ReservedPorts::at(ports.first()).is_none());
         UdpSocket::bind((Ipv4Addr::LOCALHOST, ports.first())).unwrap();
+    }
+
+    #[test]
+    fn reserved_ports_can_be_bound_while_other_threads_start_programs() {
+        let start_programs = || (0..200).all(|_| Command::new("true").status().unwrap().success());
+        let starting = std::thread::spawn(start_programs);
+
+        // A program could also inherit a socket that this test has closed.
+        let mut bound = Vec::new();
+        while !starting.is_finished() && bound.len() < 50 {
+            let ports = ReservedPorts::take();
+            let last = (Ipv4Addr::LOCALHOST, ports.first() + BLOCK_PORTS - 1);
+            bound.push(UdpSocket::bind(last).unwrap());
+        }
+
+        assert!(starting.join().unwrap());
     }
 }
