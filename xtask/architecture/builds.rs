@@ -23,7 +23,9 @@ const FEATURES_OF_TESTS: [(&str, &str); 4] = [
 #[derive(Debug)]
 struct Unit {
     name: String,
-    features: Vec<String>,
+    /// The package, the target, and whether it is compiled as a test.
+    source: [Value; 3],
+    features: BTreeSet<String>,
     /// Differs if Cargo compiles the crate again, because it or a dependency has other settings.
     identity: u64,
     dependencies: Vec<u64>,
@@ -47,6 +49,7 @@ fn plan(command: &str) -> Vec<Unit> {
     let mut known = vec![None; units.len()];
     let unit = |(index, unit): (usize, &Value)| Unit {
         name: text(field(field(unit, "target"), "name")),
+        source: ["pkg_id", "target", "mode"].map(|name| field(unit, name).clone()),
         features: list(field(unit, "features")).iter().map(text).collect(),
         identity: identity(units, index, &mut known),
         dependencies: dependency_identities(units, unit, &mut known),
@@ -96,25 +99,24 @@ fn text(value: &Value) -> String {
     value.as_str().expect("a string").to_owned()
 }
 
-/// The crates of the first command that `command` compiles again for reasons of their own, and not
-/// only because it compiles one of their dependencies again.
+/// The crates of the first command that `command` compiles in another form, each with the features
+/// that differ. Leaves out those that differ only in a dependency.
 fn compiled_again(command: &str) -> Vec<String> {
-    let second = plan(command);
-    let shared: BTreeSet<_> = second.iter().map(|unit| unit.identity).collect();
+    let first = plan(FIRST_COMMAND);
+    let compiled: BTreeSet<_> = first.iter().map(|unit| unit.identity).collect();
+    let earlier = |unit: &Unit| first.iter().find(|earlier| earlier.source == unit.source);
 
-    let mut causes = plan(FIRST_COMMAND);
-    causes.retain(|unit| !shared.contains(&unit.identity));
-    causes.retain(|unit| unit.dependencies.iter().all(|one| shared.contains(one)));
+    let mut again = plan(command);
+    again.retain(|unit| earlier(unit).is_some() && !compiled.contains(&unit.identity));
+    let repeated: BTreeSet<_> = again.iter().map(|unit| unit.identity).collect();
+    again.retain(|unit| !unit.dependencies.iter().any(|one| repeated.contains(one)));
 
     let describe = |unit: &Unit| {
-        let later = second.iter().filter(|other| other.name == unit.name);
-        let added: BTreeSet<_> = later
-            .flat_map(|other| &other.features)
-            .filter(|feature| !unit.features.contains(feature))
-            .collect();
-        format!("{} {added:?}", unit.name)
+        let before = &earlier(unit).expect("a unit of both commands").features;
+        let features = Vec::from_iter(before.symmetric_difference(&unit.features));
+        format!("{} {features:?}", unit.name)
     };
-    causes.iter().map(describe).collect()
+    again.iter().map(describe).collect()
 }
 
 /// Those of [`FEATURES_OF_TESTS`] that a command turns on.
@@ -122,7 +124,7 @@ fn features_of_tests_in(command: &str) -> Vec<(&'static str, &'static str)> {
     let units = plan(command);
     let is_on = |(name, feature): &(&str, &str)| {
         let mut named = units.iter().filter(|unit| unit.name == *name);
-        named.any(|unit| unit.features.iter().any(|one| one == feature))
+        named.any(|unit| unit.features.contains(*feature))
     };
     FEATURES_OF_TESTS.into_iter().filter(is_on).collect()
 }
@@ -134,7 +136,7 @@ fn tests_compile_no_crate_of_the_first_command_again() {
     assert!(
         again.is_empty(),
         "`cargo {TEST_COMMAND}` compiles these crates, and all that use them, a second time: \
-         {again:?}. Name the features in braces in [dependencies] of tests/Cargo.toml. If there \
+         {again:?}. Name the listed features in [dependencies] of tests/Cargo.toml. If there \
          are none, the profile `test` differs from `dev`."
     );
 }
