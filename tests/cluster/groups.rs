@@ -1,13 +1,10 @@
 //! Consumer groups while brokers fail.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use quorate::{Client, Group, GroupRecord, Message};
 use quorate_tests::workers::{JOBS, LONG_SESSION, join, publish_jobs, take};
-use quorate_tests::{
-    Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually, topic,
-};
+use quorate_tests::{ClusterPlan, Network, SmallDisk, could_not_run, eventually, topic};
 
 /// Otherwise the records that it has acknowledged last would be delivered again.
 #[quorate_tests::test]
