@@ -207,16 +207,23 @@ async fn delayed_job_comes_after_its_time_as_a_first_attempt() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
     let time = site.now() + Duration::from_millis(400);
+    let tomorrow = Message::new("tomorrow").deliver_at(time + Duration::from_hours(24));
     let later = Message::new("later").deliver_at(time);
-    client.publish("jobs", later).await.unwrap();
-    client.publish("jobs", "now").await.unwrap();
+    for message in [tomorrow, later, Message::new("now")] {
+        client.publish("jobs", message).await.unwrap();
+    }
+
+    // On a busy machine, `later` is due before the member joins.
     let mut group = join(&client).await;
-    for expected in ["now", "later"] {
+    let mut expected = BTreeSet::from(["now", "later"]);
+    while !expected.is_empty() {
         let job = next(&mut group).await;
-        assert_eq!((job.text(), job.attempt()), (Some(expected), 1));
+        let text = job.text().unwrap();
+        assert!(expected.remove(text), "{text}");
+        assert!(text == "now" || site.now() >= time);
+        assert_eq!(job.attempt(), 1);
         job.ack_wait().await.unwrap();
     }
-    assert!(site.now() >= time);
 }
 
 #[quorate_tests::test]
