@@ -18,7 +18,7 @@
 enum { REPORTS_MAX = 512 };
 
 struct tally {
-  uint64_t acked, duplicates, failed, unknown, wrong;
+  uint64_t sent, acked, duplicates, failed, unknown, wrong;
   unsigned char *reports; /* number of reports of each message */
   size_t count;
 };
@@ -79,6 +79,7 @@ static int publish(quorate_producer_t *producer, struct tally *tally, uint64_t p
     if (status != QUORATE_OK) {
       return fail("send");
     }
+    tally->sent++;
     while (take_reports(producer, tally, 0)) {
     }
     pace(per_second);
@@ -111,7 +112,8 @@ int main(int argc, char **argv) {
     fail("open");
   } else {
     status = publish(producer, &tally, per_second);
-    while (quorate_producer_in_flight(producer) > 0 && take_reports(producer, &tally, 60000)) {
+    /* A message leaves quorate_producer_in_flight a moment before its report can be taken. */
+    while (tally.acked + tally.failed < tally.sent && take_reports(producer, &tally, 60000)) {
     }
     while (take_reports(producer, &tally, 0)) {
     }
