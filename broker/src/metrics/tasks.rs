@@ -73,6 +73,7 @@ impl Metrics {
         task: Task,
         work: impl Future + Send + 'static,
     ) {
+        // An `async` block would have room for `work` twice.
         self.start_boxed(tracker, task, Box::pin(work.map(drop)));
     }
 
