@@ -50,6 +50,13 @@ impl Teams {
             .await
     }
 
+    /// Always to one partition. A member that leaves soon may give its group no position in the
+    /// others.
+    async fn publish(&self, topic: &str, value: &'static str) {
+        let message = quorate::Message::new(value).partition(0);
+        self.admin.publish(topic, message).await.unwrap();
+    }
+
     /// Publishes a message, which a new member of a group finishes.
     async fn work(
         &self,
@@ -58,7 +65,7 @@ impl Teams {
         topic: &str,
         settings: &[(&str, &str)],
     ) -> Group {
-        self.admin.publish(topic, "job").await.unwrap();
+        self.publish(topic, "job").await;
         let mut group = join(member, group, topic, settings).await.unwrap();
         let job = group.next().await.unwrap().unwrap();
         job.ack_wait().await.unwrap();
@@ -303,7 +310,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
         .close()
         .await;
     let _member = teams.work(&b, "shared", "b.orders", &[]).await;
-    teams.admin.publish("a.jobs", "waiting").await.unwrap();
+    teams.publish("a.jobs", "waiting").await;
     assert_sees_team_a_only(&ops).await;
     for group in ["billing", "unused"] {
         assert_denied(
