@@ -178,9 +178,16 @@ async fn revoked_client_learns_why_while_a_broker_is_down() {
     let mut subscription = client.subscribe("orders").await.unwrap();
     runs.pop().unwrap().kill();
     let admin = brokers.application(&runs).await;
-    // It revokes its own certificate, so the answer may not arrive.
-    drop(admin.admin().revoke("admin/admin").await);
-    let ended = at_once(subscription.next()).await.unwrap().unwrap_err();
+
+    // It revokes its own certificate, so its connection may end before the answer.
+    if let Err(unanswered) = admin.admin().revoke("admin/admin").await {
+        assert_eq!(unanswered.code(), ErrorCode::REVOKED, "{unanswered}");
+    }
+
+    // The client first asks the dead broker. A busy machine makes that link look congested, and
+    // such a link is given up after 10 s. After another refusal, 30 s would follow.
+    let ending = tokio::time::timeout(Duration::from_secs(25), subscription.next());
+    let ended = ending.await.unwrap().unwrap().unwrap_err();
     assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
     runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
 }

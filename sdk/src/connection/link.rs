@@ -519,7 +519,11 @@ impl Link {
     /// Closes the connection and all its streams.
     pub(crate) fn close(&self, why: &str) {
         self.ended.cancel();
-        self.connection.close(VarInt::from_u32(0), why.as_bytes());
+
+        // Closing it again would replace the broker's reason before the other streams have seen it.
+        if self.connection.close_reason().is_none() {
+            self.connection.close(VarInt::from_u32(0), why.as_bytes());
+        }
     }
 }
 
