@@ -98,7 +98,7 @@ function Row({ job, choose }) {
     <td class="names" data-name="Key">${hidden || keyOf(job)}</td>
     <td class="number" data-name="Age" title=${moment(job.appended)}>${duration(job.age_seconds)}</td>
     <td class="number" data-name="Attempts">${count(job.attempts)}</td>
-    <td data-name="Due" title=${job.due && moment(job.due)}>${job.due && dueOf(job)}</td>
+    <td data-name="Due" title=${job.due && moment(job.due)}>${dueOf(job)}</td>
     <td class="names" data-name="Holder">${job.holder && html`<${Member} member=${job.holder} />`}</td>
     <td class="names" data-name="Last reason">${hidden || visible(job.reason)}</td>
     ${choose && html`<td class="actions">${!hidden && html`
@@ -114,6 +114,9 @@ function keyOf(job) {
 
 /** By the broker's clock, which decides when a job is due. */
 function dueOf(job) {
+  if (job.waits_for_turn) return "in its turn";
+  if (!job.due) return job.state === "retrying" ? "now" : null;
+
   const left = (Date.parse(job.due) - Date.parse(job.appended)) / 1000 - job.age_seconds;
   return left > 0 ? `in ${duration(left)}` : "now";
 }

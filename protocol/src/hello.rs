@@ -15,7 +15,7 @@ pub const PROTOCOL_VERSION: u16 = 1;
 
 /// The feature levels that this build supports. The level of a cluster says which metadata
 /// commands, control records and checkpoints its brokers may write.
-pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=8;
+pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=9;
 
 /// The bit in `features` of a broker that renews certificates, and of a client that asks for it.
 pub const FEATURE_CERTIFICATES: u64 = 1;
@@ -65,6 +65,11 @@ pub const FEATURE_DELIVERIES: u64 = 8192;
 /// `TAKE_SEVERAL` and the request `PARK_JOB`.
 #[doc(hidden)]
 pub const FEATURE_MEMBER_STATE: u64 = 16_384;
+
+/// The bit in `features` of a client that reports no requested delay which equals a backoff, and of
+/// a broker that relies on it.
+#[doc(hidden)]
+pub const FEATURE_WAITS: u64 = 32_768;
 
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";

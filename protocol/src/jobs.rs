@@ -120,6 +120,22 @@ pub struct JobDetails {
     pub status: GroupStatus,
 }
 
+/// What a [`JobDetails`] does not say about retries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRetries {
+    /// For each job of the page.
+    pub jobs: Bounded<JobRetry, 500>,
+}
+
+/// The earlier attempts of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRetry {
+    /// How many of them have asked for a delay.
+    pub waits: u32,
+    /// Whether its backoff is over, and it has failed so often that it waits for its turn.
+    pub waits_for_turn: bool,
+}
+
 /// An unfinished record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedJob {
@@ -213,6 +229,7 @@ bodies! {
     ChangeJob,
     JobChanged,
     JobDetails,
+    JobRetries,
     CountRemovedJobs,
     RemovedJobs,
 }

@@ -140,7 +140,7 @@ pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
     FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_LEVELS,
     FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, PROTOCOL_VERSION,
+    FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject, PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
@@ -151,8 +151,8 @@ pub use ids::{
 #[doc(hidden)]
 pub use jobs::{
     Backoffs, ChangeJob, CountRemovedJobs, JobChanged, JobContents, JobDetails, JobHolder, JobList,
-    JobPlace, JobState, ListJobs, ListedJob, MemberName, MemberProcess, MemberProcesses,
-    RemovedJobs,
+    JobPlace, JobRetries, JobRetry, JobState, ListJobs, ListedJob, MemberName, MemberProcess,
+    MemberProcesses, RemovedJobs,
 };
 pub use join::{
     AuthorityFile, BrokerJoined, ClusterJoined, CreateJoinToken, JoinAsBroker, JoinCluster,

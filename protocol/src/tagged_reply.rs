@@ -14,6 +14,7 @@ use crate::copy::{CopyMarks, ListedCopy};
 use crate::frame::{Flags, FrameHeader};
 use crate::group_control::GroupStatuses;
 use crate::ids::{BrokerId, TopicId};
+use crate::jobs::JobRetries;
 use crate::message::{Body, DecodeError, Message, bodies, messages};
 use crate::quota::TopicQuotaList;
 
@@ -65,6 +66,10 @@ impl TaggedField for StartingBrokers {
 
 impl TaggedField for GroupStatuses {
     const TAG: u16 = 21;
+}
+
+impl TaggedField for JobRetries {
+    const TAG: u16 = 22;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

@@ -24,7 +24,9 @@
 //! of another version.
 //!
 //! From feature level 7 on, the part that all replicas have alike ends with the deliveries of each
-//! position, if any position has one: what the change with the tag 24 stores.
+//! position, if any position has one: what the change with the tag 24 stores. From level 9 on, if any
+//! record has waited (tag 28), the deliveries are always there, and the waits of each position
+//! follow: their number, and for each an offset, a count and the last attempt, as varints.
 
 use bytes::Bytes;
 use quorate_protocol::{
@@ -97,7 +99,7 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         dedup.encode(&mut writer);
         cursors.encode(&mut writer);
     }
-    cursors.encode_deliveries(&mut writer);
+    cursors.encode_deliveries_and_waits(&mut writer);
     let mut state = writer.into_bytes();
     if has_id_files {
         let mut own = Writer::default();
@@ -184,7 +186,7 @@ pub(crate) fn decode(
         *dedup.spools().write() = Spools::decode(&mut reader)?;
     }
     if !reader.is_empty() && !cursors.is_empty() {
-        cursors.decode_deliveries(&mut reader)?;
+        cursors.decode_deliveries_and_waits(&mut reader)?;
     }
     reader.finish()?;
 

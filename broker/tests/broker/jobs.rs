@@ -390,11 +390,11 @@ async fn monitor_sees_no_contents_and_changes_need_level_six() {
 async fn job_is_not_owned_after_an_operator_has_taken_it() {
     for order in ["partition", "none", "key"] {
         let site = Site::new();
-        let (_broker, client) = start(&site, 3).await;
+        let (_broker, client) = start(&site, 2).await;
         let admin = client.admin();
         let mut group = member(&client, order).await.unwrap();
 
-        for offset in 0..3 {
+        for offset in 0..2 {
             let job = next(&mut group).await;
             assert!(
                 job.is_owned() && job.offset.get() == offset,
@@ -403,8 +403,7 @@ async fn job_is_not_owned_after_an_operator_has_taken_it() {
 
             match offset {
                 0 => assert_eq!(admin.finish_job(order, &at(0)).await.unwrap(), Running),
-                1 => assert_eq!(admin.park_jobs(order, &[at(0), at(1)]).await.unwrap(), 1),
-                _ => assert_eq!(admin.retry_job(order, &at(2)).await.unwrap(), Running),
+                _ => assert_eq!(admin.retry_job(order, &at(1)).await.unwrap(), Running),
             }
 
             eventually("the loss of the job", async || {
@@ -412,7 +411,7 @@ async fn job_is_not_owned_after_an_operator_has_taken_it() {
             })
             .await;
         }
-        assert_eq!(position(&client, order).await.aside, 1, "{order}");
+        assert_eq!(admin.park_jobs(order, &[at(0)]).await.unwrap(), 0);
     }
 }
 

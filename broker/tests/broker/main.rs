@@ -55,6 +55,7 @@ mod read;
 mod release;
 mod renewal;
 mod restart;
+mod retries;
 mod revocation;
 mod ring;
 mod sdk;

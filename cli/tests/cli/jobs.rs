@@ -329,6 +329,71 @@ fn operator_sees_and_parks_failing_jobs_in_each_order() {
 }
 
 #[quorate_tests::test]
+fn park_leaves_a_running_retry_alone() {
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+    text(&home, "topic create slow");
+    text(&home, "pub slow x");
+    let handler = "[ $QUORATE_ATTEMPT = 2 ] && exec sleep 600";
+    let mut work = home.command(&words("work slow --group slow --json"));
+    let mut worker = JsonProcess::start(work.args(["--", "sh", "-c", handler]));
+
+    let preview = eventually_blocking("the second attempt", || {
+        let preview = home.run(&words("group park slow --attempts 1 --dry-run"));
+        Some(preview.stdout).filter(|text| text.contains("because they are running: 1 more"))
+    });
+    let result = home.json(&words("group park slow --attempts 1"));
+
+    worker.end(Signal::KILL);
+    assert!(preview.contains("has 0 messages"), "{preview}");
+    assert_eq!([&result["parked"], &result["running"]], [0, 1]);
+}
+
+#[quorate_tests::test]
+fn advice_of_describe_parks_every_record_that_crashes_its_member() {
+    const CRASHING: u64 = 3;
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+    text(
+        &home,
+        &format!("topic create deadly --partitions {CRASHING}"),
+    );
+    text(
+        &home,
+        "group create deadly order=partition retry_backoff_ms=300",
+    );
+    for partition in 0..CRASHING {
+        for value in ["deadly", "good"] {
+            text(
+                &home,
+                &format!("pub deadly {value} --partition {partition}"),
+            );
+        }
+    }
+    let start_worker = || {
+        let mut work = home.command(&words("work deadly --group deadly --json"));
+        let handler = "[ $(cat) = good ] || kill -KILL $PPID";
+        work.args(["--set", "group.member=pod", "--", "sh", "-c", handler]);
+        work
+    };
+
+    // The join of the next member shows a crash. One record has crashed more often than the others.
+    for _ in 0..CRASHING + 2 {
+        assert_eq!(start_worker().output().unwrap().status.code(), None);
+    }
+    let notes = home.run(&words("group describe deadly")).stderr;
+    let (_, advice) = notes
+        .split_once("crashed a member: quorate ")
+        .expect(&notes);
+    text(&home, &format!("{} --yes", advice.trim()));
+
+    let mut worker = JsonProcess::start(&mut start_worker());
+    for _ in 0..CRASHING {
+        assert_eq!(worker.next()["offset"], 1);
+    }
+}
+
+#[quorate_tests::test]
 fn redrive_warns_of_a_dead_letter_that_it_skips() {
     let home = Home::new();
     let _queue = StuckQueue::start(&home);
@@ -351,6 +416,10 @@ fn redrive_warns_of_a_dead_letter_that_it_skips() {
             ran.code == 0 && ran.stderr.contains("skipping 1 dead letter"),
             "{}",
             ran.stderr
+        );
+        assert_eq!(
+            ran.stdout.contains("would be moved back"),
+            option == "--dry-run"
         );
     }
 }

@@ -17,8 +17,8 @@ use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request::{GroupDelivery, Join, RequestId};
-use crate::live::resuming_worker::{PREFETCH_MAX, ResumingWorker};
 use crate::live::sent_record::{AnswerSender, SentRecord, SentRecords, StoredAnswer};
+use crate::live::socket_worker::{PREFETCH_MAX, SocketWorker};
 use crate::memory::{CONSUMER_BYTES, record_bytes};
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
@@ -40,7 +40,7 @@ const EXISTENCE_CHECK_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct JoinedGroup {
     /// Dropped before the member, which then gives the unsent jobs back.
-    worker: Option<ResumingWorker>,
+    worker: SocketWorker,
     /// Dropped before the records, which then do not count as failed.
     pub(super) group: Group,
     /// The names and patterns of its topics.
@@ -64,17 +64,14 @@ impl JoinedGroup {
         permit: MemoryPermit,
     ) -> Result<Self, Problem> {
         let resumes = request.resume.is_some();
-        let prefetch = if resumes { PREFETCH_MAX } else { 0 };
+        let worker = MemberWorker { worker, resumes };
         let mut joining = client
             .group(&request.group)
             .topics(&request.topics)
-            .in_flight_max(request.max + prefetch)
+            .in_flight_max(request.max + PREFETCH_MAX)
             .forwarding()
-            .stores_leases(resumes)
-            .worker(Some(MemberWorker {
-                worker: worker.clone(),
-                resumes,
-            }));
+            .stores_leases(true)
+            .worker(Some(worker.clone()));
         if let Some(from) = request.from {
             joining = joining.from(from);
         }
@@ -98,20 +95,15 @@ impl JoinedGroup {
         let records: SentRecords = resumed.collect();
 
         let answers = AnswerSender::new();
-        let worker = resumes.then(|| {
-            ResumingWorker::new(
-                &group,
-                worker,
-                request.max,
-                request.handle_timeout,
-                answers.clone(),
-            )
-        });
-        let resuming = worker
-            .as_ref()
-            .map(|worker| worker.resume(&group, &records));
-        if let Some(resuming) = resuming {
-            resuming.await;
+        let worker = SocketWorker::new(
+            &group,
+            worker,
+            request.max,
+            request.handle_timeout,
+            answers.clone(),
+        );
+        if !records.is_empty() {
+            worker.resume(&group, &records).await;
         }
 
         Ok(Self {
@@ -136,8 +128,7 @@ impl JoinedGroup {
         id: &RequestId,
         warnings: Vec<String>,
     ) {
-        let lease_time = self.worker.as_ref().and_then(|worker| worker.lease_time);
-        replies.joined(out, id, &self.group, warnings, lease_time);
+        replies.joined(out, id, &self.group, warnings, self.worker.lease_time());
     }
 
     /// Leaves the group, and gives back the jobs that would otherwise outlive the connection.
@@ -148,11 +139,7 @@ impl JoinedGroup {
     }
 
     fn unsettled_bytes(&self) -> usize {
-        self.bytes
-            + self
-                .worker
-                .as_ref()
-                .map_or(0, |worker| worker.unsent.count().bytes)
+        self.bytes + self.worker.unsent.count().bytes
     }
 
     fn count_records(&mut self) {
@@ -164,9 +151,15 @@ impl JoinedGroup {
         &mut self,
         out: &mut Vec<u8>,
         record: GroupRecord,
-        receipt: String,
         lease: Option<LoanReceipt>,
+        last_receipt: &mut u64,
     ) {
+        // Only a worker that resumes needs a receipt that is valid on other connections.
+        *last_receipt += 1;
+        let receipt = match lease.filter(|_| self.worker.resumes) {
+            Some(lease) => lease.to_string(),
+            None => last_receipt.to_string(),
+        };
         write_event(out, self, &record, &receipt);
 
         let bytes = record_bytes(&record);
@@ -177,13 +170,23 @@ impl JoinedGroup {
                 record: Some(record),
                 lease,
                 is_lost: false,
-                extended_at: self
-                    .worker
-                    .as_ref()
-                    .map_or(Duration::ZERO, ResumingWorker::now),
+                extended_at: self.worker.now(),
                 bytes,
             },
         );
+    }
+
+    /// Sends a record that the member has delivered, or first lets it wait for its lease.
+    fn take(&mut self, out: &mut Vec<u8>, record: GroupRecord, last_receipt: &mut u64) {
+        if self.worker.has_leases {
+            self.worker.unsent.push(record);
+        } else if self.worker.has_free_slot(&self.records) {
+            self.send(out, record, None, last_receipt);
+        } else {
+            // The member has lost records since it was limited. They keep their slots.
+            record.requeue();
+            self.worker.limit_member(&self.group, &self.records);
+        }
     }
 
     /// Stores the leases of the worker's jobs, and sends those for which it has slots.
@@ -192,18 +195,16 @@ impl JoinedGroup {
         cx: &mut Context<'_>,
         out: &mut Vec<u8>,
         bytes_max: usize,
+        last_receipt: &mut u64,
     ) -> Result<(), Error> {
         let jobs_before = self.jobs();
         let sent_before = self.records.len();
-        if let Some(worker) = &mut self.worker {
-            worker.poll_store(cx, &self.group)?;
-        }
+        self.worker.poll_store(cx, &self.group)?;
 
         while out.len() < bytes_max
-            && let Some(worker) = &mut self.worker
-            && let Some((record, receipt)) = worker.next_job(&self.records)
+            && let Some((record, lease)) = self.worker.next_job(&self.records)
         {
-            self.send(out, record, receipt.to_string(), Some(receipt));
+            self.send(out, record, Some(lease), last_receipt);
         }
 
         if self.jobs() < jobs_before || self.records.len() > sent_before {
@@ -219,21 +220,15 @@ impl JoinedGroup {
             return false;
         };
 
-        if let Some(worker) = &self.worker {
-            if worker.is_overdue(job) {
-                return false;
-            }
-            job.extended_at = worker.now();
+        if self.worker.is_overdue(job) {
+            return false;
         }
+        job.extended_at = self.worker.now();
         job.extend()
     }
 
     fn jobs(&self) -> usize {
-        self.records.len()
-            + self
-                .worker
-                .as_ref()
-                .map_or(0, |worker| worker.unsent.count().jobs)
+        self.records.len() + self.worker.unsent.count().jobs
     }
 
     fn unsettled_bytes_max(account: &MemoryAccount) -> usize {
@@ -311,9 +306,7 @@ impl JoinedGroups {
         let joined = all.find(|joined| joined.group.name() == group);
         let joined = joined.ok_or_else(|| no_member(group))?;
         joined.is_stopped = true;
-        if let Some(worker) = &mut joined.worker {
-            worker.stop(&joined.group);
-        }
+        joined.worker.stop(&joined.group);
 
         self.requeue(requeue);
         Ok(())
@@ -332,7 +325,7 @@ impl JoinedGroups {
         self.all.drain(..).for_each(JoinedGroup::leave);
     }
 
-    /// Leaves all groups. Jobs with leases stay with their worker.
+    /// Leaves all groups. The jobs of a worker that resumes stay with it.
     pub(super) fn clear(&mut self) {
         self.all = Vec::new();
     }
@@ -348,25 +341,14 @@ impl JoinedGroups {
     /// Sends available records of all groups in turn, until `out` has `bytes_max` bytes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
         for joined in self.all.iter_mut().filter(|joined| !joined.is_stopped) {
-            if let Some(worker) = &mut joined.worker {
-                worker.limit_member(&joined.group, &joined.records);
-            }
+            joined.worker.limit_member(&joined.group, &joined.records);
 
             let unsettled_max = JoinedGroup::unsettled_bytes_max(&self.account);
             while out.len() < bytes_max && joined.unsettled_bytes() < unsettled_max {
                 match joined.poll_next(cx) {
-                    Poll::Ready(Some(Ok(record))) => match &mut joined.worker {
-                        Some(worker) if worker.lease_time.is_some() => worker.unsent.push(record),
-                        // The member has lost records since it was limited. They keep their slots.
-                        Some(worker) if !worker.has_free_slot(&joined.records) => {
-                            record.requeue();
-                            worker.limit_member(&joined.group, &joined.records);
-                        }
-                        _ => {
-                            self.last_receipt += 1;
-                            joined.send(out, record, self.last_receipt.to_string(), None);
-                        }
-                    },
+                    Poll::Ready(Some(Ok(record))) => {
+                        joined.take(out, record, &mut self.last_receipt)
+                    }
                     Poll::Ready(Some(Err(error))) => {
                         let group = joined.group.name();
                         match error.gap() {
@@ -383,7 +365,7 @@ impl JoinedGroups {
             }
 
             if !joined.ended
-                && let Err(error) = joined.send_leased(cx, out, bytes_max)
+                && let Err(error) = joined.send_leased(cx, out, bytes_max, &mut self.last_receipt)
             {
                 self.replies
                     .group_error(out, joined.group.name(), &Problem::from(error));
@@ -403,10 +385,11 @@ impl JoinedGroups {
     /// quota or for memory.
     pub(super) fn poll_leases(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>) {
         for joined in &mut self.all {
-            if let Some(worker) = &mut joined.worker {
-                for receipt in worker.poll_lost(cx, &joined.group, &mut joined.records) {
-                    self.replies.job_lost(out, joined.group.name(), &receipt);
-                }
+            let lost = joined
+                .worker
+                .poll_lost(cx, &joined.group, &mut joined.records);
+            for receipt in lost.iter().filter(|_| joined.worker.resumes) {
+                self.replies.job_lost(out, joined.group.name(), receipt);
             }
         }
     }
@@ -491,9 +474,7 @@ impl JoinedGroups {
         self.all.iter_mut().find_map(|joined| {
             let record = joined.records.remove(receipt)?;
             joined.bytes -= record.bytes;
-            if let Some(worker) = &mut joined.worker {
-                worker.answers += 1;
-            }
+            joined.worker.answers += 1;
             Some((record, &*joined))
         })
     }

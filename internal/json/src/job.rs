@@ -65,6 +65,10 @@ pub struct JobView {
     pub running_seconds: Option<f64>,
     /// How many attempts have begun, if that is stored.
     pub attempts: Option<u32>,
+    /// How many of them have failed, and not only asked for a delay.
+    pub failures: Option<u32>,
+    /// Whether its backoff is over, but it has failed so often that it takes turns with other jobs.
+    pub waits_for_turn: bool,
     /// Why the last attempt failed, if that is stored.
     pub reason: Option<String>,
     /// When its delay, its backoff or the lease of its receipt ends.
@@ -142,6 +146,8 @@ impl From<&Job> for JobView {
             age_seconds: job.age.as_secs_f64(),
             running_seconds: job.running_time.map(|time| time.as_secs_f64()),
             attempts: job.attempts,
+            failures: job.failures,
+            waits_for_turn: job.waits_for_turn,
             reason: job.reason.clone(),
             due: job.due.map(timestamp),
             holder: job.holder.clone().map(|holder| JobHolderView {

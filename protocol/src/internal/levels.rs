@@ -143,3 +143,8 @@ pub const STORED_LEASES_LEVEL: u16 = 8;
 pub const LEASE_NEIGHBOURS_LEVEL: u16 = 8;
 /// New tables of message ids have a filter of 16 bits per id.
 pub const LARGER_FILTERS_LEVEL: u16 = 8;
+
+// Level 9: version 0.9
+
+/// Cursors store how many attempts of a record have asked for a delay.
+pub const WAITS_LEVEL: u16 = 9;

@@ -649,6 +649,8 @@ structs! {
     JobContents { key key_truncated reason }
     ChangeJob { name at offset }
     JobChanged { was }
+    JobRetries { jobs }
+    JobRetry { waits waits_for_turn }
     MoveGroup { name topic partition start dry_run }
     GroupMoved { positions }
     PauseGroup { name time_ms }
@@ -965,6 +967,7 @@ wire_types! {
         AddGroupTopic: "add_group_topic",
         GroupTopicAdded: "group_topic_added",
         GroupStatuses: "group_statuses",
+        JobRetries: "job_retries",
         JobDetails: "job_details",
         CountRemovedJobs: "count_removed_jobs",
         RemovedJobs: "removed_jobs",

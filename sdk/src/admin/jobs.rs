@@ -11,16 +11,17 @@ use futures_util::future::{join_all, try_join_all};
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Blob, Bounded, ChangeJob, ErrorCode, GroupStatus, JobChanged, JobDetails, JobList, JobPlace,
-    JobState as StateCode, ListJobs, ListedJob, MemberId, PartitionId, Rpc, Text, rpc,
+    JobRetries, JobRetry, JobState as StateCode, ListJobs, ListedJob, MemberId, PartitionId, Rpc,
+    TaggedFields, Text, rpc,
 };
 
-use crate::admin::Admin;
 use crate::admin::group_changes::partly;
 use crate::admin::group_status::{DeadLetterSummary, GroupPause};
 use crate::admin::groups::{earlier_version, non_empty};
 use crate::admin::parked::{RecordAddress, leader};
 use crate::admin::revocations::is_unknown_request;
 use crate::admin::survey::{Partial, Survey};
+use crate::admin::{Admin, malformed};
 use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::group::group_name;
@@ -197,6 +198,11 @@ pub struct Job {
     pub running_time: Option<Duration>,
     /// How many attempts have begun, including a running one. `None` if that is not stored.
     pub attempts: Option<u32>,
+    /// How many of them have failed. Those that asked for a delay count only below feature level 9,
+    /// and for a parked record.
+    pub failures: Option<u32>,
+    /// Whether its backoff is over, but it has failed so often that it takes turns with other jobs.
+    pub waits_for_turn: bool,
     /// Why the last attempt failed, if that is stored.
     pub reason: Option<String>,
     /// When its delay, its backoff or the lease of its receipt ends.
@@ -292,7 +298,7 @@ impl Admin {
         let mut has_unread = false;
         let mut paused = None;
         let mut dead_letters = None;
-        for details in try_join_all(asking).await? {
+        for (details, retries) in try_join_all(asking).await? {
             has_unread |= details.unread.is_some();
             paused = paused.or_else(|| GroupPause::of(&details.status));
             DeadLetterSummary::add(&mut dead_letters, DeadLetterSummary::of(&details.status));
@@ -311,9 +317,11 @@ impl Admin {
             }
 
             let mut starts = details.started_us.into_iter();
+            let mut retries = retries.into_iter();
             for listed in list.jobs {
                 let appended_us = listed.place.appended_us;
-                let job = job(listed, starts.next().flatten(), list.now_us)?;
+                let retry = retries.next().unwrap_or_default();
+                let job = job(listed, starts.next().flatten(), retry, list.now_us)?;
                 let address = job.address.clone();
                 jobs.insert(
                     JobCursor {
@@ -343,17 +351,35 @@ impl Admin {
         Ok(Partial { found, missing })
     }
 
-    /// The page of one broker. One of version 0.6 has no details.
-    async fn jobs_at(&self, link: &Link, request: &ListJobs) -> Result<JobDetails> {
-        match self.ask_link(link, rpc::LIST_JOB_DETAILS, request).await {
-            Err(error) if is_unknown_request(&error) => Ok(JobDetails {
-                list: self.ask_link(link, rpc::LIST_JOBS, request).await?,
-                started_us: Bounded::empty(),
-                unread: None,
-                status: GroupStatus::default(),
-            }),
-            details => details,
-        }
+    /// The page of one broker. One of version 0.6 has no details, and one before 0.9 no retries.
+    async fn jobs_at(
+        &self,
+        link: &Link,
+        request: &ListJobs,
+    ) -> Result<(JobDetails, Vec<JobRetry>)> {
+        let limit = self.handle.core.options.client.request_timeout;
+        let op = rpc::LIST_JOB_DETAILS;
+        let (details, fields) = match self
+            .ask_broker_with_fields(limit, link.broker, op, request)
+            .await
+        {
+            Err(error) if is_unknown_request(&error) => {
+                let details = JobDetails {
+                    list: self.ask_link(link, rpc::LIST_JOBS, request).await?,
+                    started_us: Bounded::empty(),
+                    unread: None,
+                    status: GroupStatus::default(),
+                };
+                (details, TaggedFields::default())
+            }
+            answer => answer?,
+        };
+
+        let retries: Option<JobRetries> = fields.get().map_err(malformed)?;
+        Ok((
+            details,
+            retries.map_or_else(Vec::new, |retries| retries.jobs.into_vec()),
+        ))
     }
 
     /// Makes an unfinished record of a consumer group due now, and returns its state before. A
@@ -382,7 +408,8 @@ impl Admin {
         Box::pin(self.change_job(rpc::FINISH_JOB, name, record)).await
     }
 
-    /// Parks unfinished records, and returns their number. It skips those that are done by now.
+    /// Parks unfinished records, and returns their number. It skips those that are done by now, and
+    /// in a work queue those that are running.
     ///
     /// If this future is dropped, some of the records may be parked.
     ///
@@ -487,7 +514,7 @@ fn leads_any(survey: &Survey, link: &Link) -> bool {
     })
 }
 
-fn job(listed: ListedJob, started_us: Option<u64>, now_us: u64) -> Result<Job> {
+fn job(listed: ListedJob, started_us: Option<u64>, retry: JobRetry, now_us: u64) -> Result<Job> {
     let JobPlace {
         appended_us,
         at,
@@ -506,6 +533,10 @@ fn job(listed: ListedJob, started_us: Option<u64>, now_us: u64) -> Result<Job> {
             by_receipt: holder.by_receipt,
         }
     });
+
+    let not_failed = retry
+        .waits
+        .saturating_add(u32::from(listed.state == StateCode::RUNNING));
     Ok(Job {
         address: RecordAddress {
             topic: at.topic.into_string(),
@@ -520,6 +551,10 @@ fn job(listed: ListedJob, started_us: Option<u64>, now_us: u64) -> Result<Job> {
         age: Duration::from_micros(now_us.saturating_sub(appended_us)),
         running_time: started_us.map(|start| Duration::from_micros(now_us.saturating_sub(start))),
         attempts: listed.attempts,
+        failures: listed
+            .attempts
+            .map(|begun| begun.saturating_sub(not_failed)),
+        waits_for_turn: retry.waits_for_turn,
         reason: contents.reason.map(Text::into_string),
         due: listed.due_us.map(time_of),
         holder,

@@ -11,7 +11,7 @@ use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
     FEATURE_CLUSTER_ID, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS,
     FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message,
+    FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message,
     PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
@@ -469,6 +469,7 @@ impl Dialer {
                 | FEATURE_JOBS
                 | FEATURE_DELIVERIES
                 | FEATURE_MEMBER_STATE
+                | FEATURE_WAITS
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

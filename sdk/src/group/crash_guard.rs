@@ -183,6 +183,14 @@ impl CrashGuard {
         self.first_left = 0;
     }
 
+    /// A batch has ended before the record that waits. Its handlers may take long, so other members
+    /// may have that record.
+    pub(super) const fn end_batch(&mut self) {
+        if !self.is_shared {
+            self.waiting = None;
+        }
+    }
+
     /// Whether a delivery waits for a broker to confirm an announcement.
     pub(super) fn is_confirming(&self) -> bool {
         self.waiting.is_some() && !self.awaited.is_empty()

@@ -8,7 +8,7 @@ mod retry_rules;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate_protocol::internal::millis;
+use quorate_protocol::internal::{millis, requested_delay_ms};
 use quorate_protocol::{
     Assign, AssignDetails, Backoffs, FailedRecord, Generation, GroupOrder, Offset, RangeSet,
     Suspects, offset_ranges,
@@ -58,6 +58,13 @@ pub(super) enum Answer {
     Early { wait: Duration },
     /// The application was cancelled. The record is delivered again, as the same attempt.
     Requeue { record: Box<Record> },
+}
+
+impl Answer {
+    /// Whether the application has asked for a delay. Without any delay, it reports a failure.
+    pub(super) fn is_wait(&self) -> bool {
+        matches!(self, Self::Retry { delay: Some(delay), .. } if millis(*delay) > 0)
+    }
 }
 
 /// A record that was delivered and not yet answered.
@@ -116,6 +123,8 @@ pub(super) struct PartitionProgress {
     retries: VecDeque<PendingRetry>,
     /// Failed attempts of records that are not done.
     attempts: BTreeMap<Offset, u32>,
+    /// In partition order: how many of these attempts have asked this member for a delay.
+    waits: BTreeMap<Offset, u32>,
     /// When records that failed under an earlier assignment are due.
     backoffs: BTreeMap<Offset, Duration>,
     /// Done and confirmed by a broker.
@@ -154,6 +163,7 @@ impl PartitionProgress {
             delivered: BTreeMap::new(),
             retries: VecDeque::new(),
             attempts: assign.failed.iter().copied().collect(),
+            waits: BTreeMap::new(),
             backoffs: BTreeMap::new(),
             confirmed: RangeSet::default(),
             settled: RangeSet::default(),
@@ -294,7 +304,13 @@ impl PartitionProgress {
         let (next, due) = retry.map_or((unread, Duration::ZERO), |retry| {
             (retry.record.offset, retry.due)
         });
-        (self.attempts.get(&next).copied().unwrap_or(0), due)
+        (self.failures(next), due)
+    }
+
+    /// The earlier attempts of a record, without those that are known to have asked for a delay.
+    pub(super) fn failures(&self, offset: Offset) -> u32 {
+        let count = |of: &BTreeMap<Offset, u32>| of.get(&offset).copied().unwrap_or(0);
+        count(&self.attempts).saturating_sub(count(&self.waits))
     }
 
     pub(super) fn has_failures(&self) -> bool {
@@ -420,6 +436,7 @@ impl PartitionProgress {
     /// key follow.
     fn forget(&mut self, offset: Offset, passed: bool) {
         self.attempts.remove(&offset);
+        self.waits.remove(&offset);
         for suspects in self.suspects.iter_mut().filter(|set| !set.is_empty()) {
             suspects.remove(offset, offset.next());
         }
@@ -479,19 +496,22 @@ impl PartitionProgress {
             Answer::Early { .. } => ("it is to be delivered later", false),
         };
 
-        let delay = match &answer {
-            Answer::Retry { delay, .. } => delay.unwrap_or_else(|| rules.wait(attempt)),
-            Answer::Overdue if is_last => Duration::ZERO,
-            Answer::Overdue => rules.wait(attempt),
-            Answer::Early { wait } => *wait,
-            Answer::Done | Answer::Reject { .. } | Answer::Requeue { .. } => Duration::ZERO,
+        let backoff = rules.wait(self.failures(offset) + 1);
+        let requested = |delay| requested_delay_ms(rules.backoff, millis(delay));
+        let delay_ms = match &answer {
+            Answer::Retry { delay, .. } => delay.map_or(millis(backoff), requested),
+            Answer::Overdue if is_last => 0,
+            Answer::Overdue => millis(backoff),
+            Answer::Early { wait } => requested(*wait),
+            Answer::Done | Answer::Reject { .. } | Answer::Requeue { .. } => 0,
         };
+        let is_wait = answer.is_wait();
 
         self.failed.push(FailedRecord {
             offset,
             attempts: attempt - u32::from(matches!(answer, Answer::Early { .. })),
             aside: park,
-            delay_ms: millis(delay),
+            delay_ms,
             reason: stored_reason(reason),
         });
 
@@ -503,7 +523,10 @@ impl PartitionProgress {
             self.forget(offset, true);
         } else if let Answer::Retry { record, .. } = answer {
             self.attempts.insert(offset, attempt);
-            self.add_retry(*record, now.saturating_add(delay));
+            if is_wait {
+                *self.waits.entry(offset).or_default() += 1;
+            }
+            self.add_retry(*record, now.saturating_add(Duration::from_millis(delay_ms)));
         } else {
             // The hung handler has the record, so the next owner reads it again.
             self.give_up();

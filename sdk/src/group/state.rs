@@ -36,6 +36,7 @@ use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::fetch_round::BatchFetch;
+use crate::group::queue::next_job::AnswerWait;
 use crate::group::queue::occupation::Occupation;
 use crate::group::queue::rate::RateMeter;
 use crate::group::warning_limit::WarningLimit;
@@ -63,8 +64,13 @@ pub(super) struct AssignedState {
     /// Whether the application last waited for a record that has not failed.
     pub(super) wants_untried: bool,
     pub(super) occupation: Occupation,
-    /// In partition order: until when records that have failed repeatedly yield to the others.
+    /// In a work queue: whether a retry was leased since the partitions were last searched for one.
+    pub(super) may_have_retry: bool,
+    pub(super) answer_wait: AnswerWait,
+    /// In partition order: until when records that keep failing yield to the others.
     pub(super) retries_yield_until: Duration,
+    /// In partition order: when the partitions are next searched for a due retry.
+    pub(super) retry_search_at: Duration,
     /// Whether each record passes [`Group::store_leases`](crate::Group::store_leases).
     pub(super) stores_leases: bool,
     pub(super) guard: CrashGuard,
@@ -84,6 +90,8 @@ pub(super) struct AssignedState {
     pub(super) last_receipt: Option<u64>,
     /// The partition whose turn it is, and how many records it has had.
     pub(super) turn: Option<(PartitionKey, u32)>,
+    /// In a work queue: when that turn ends at the latest.
+    pub(super) turn_ends: Duration,
     /// The number of the last request to any broker.
     pub(super) last_request: u64,
     /// Counts new assignments of partitions.
@@ -158,7 +166,10 @@ impl AssignedState {
             offered: None,
             wants_untried: false,
             occupation: Occupation::default(),
+            may_have_retry: false,
+            answer_wait: AnswerWait::default(),
             retries_yield_until: Duration::ZERO,
+            retry_search_at: Duration::ZERO,
             stores_leases: false,
             guard: CrashGuard::default(),
             notices: None,
@@ -169,6 +180,7 @@ impl AssignedState {
             in_flight_limit: usize::MAX,
             last_receipt: None,
             turn: None,
+            turn_ends: Duration::ZERO,
             last_request: 0,
             periods: 0,
             ending: Ending::No,

@@ -1,16 +1,25 @@
 //! The kinds of jobs, their handler, and what it has observed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{Offset, Record};
+use quorate_protocol::internal::FAILURES_BEFORE_TURNS;
+use quorate_protocol::retry_wait;
 use tokio::time::sleep;
 
+use crate::month::SECOND;
+use crate::month::retry_delays::RetryDelays;
 use crate::{clock, trace};
 
 /// After this time, a job of the kind [`JobKind::TimesOut`] fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A job of the kind [`JobKind::RateLimited`] asks for this delay so many times. It equals the
+/// backoff of a third failure.
+const RATE_LIMIT_DELAY: Duration = Duration::from_secs(4);
+const RATE_LIMIT_WAITS: usize = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobKind {
@@ -19,11 +28,36 @@ pub(super) enum JobKind {
     FailsAtOnce,
     TimesOut,
     KillsItsWorker,
+    /// This part of the attempts fails, after the whole work, which takes `work_ms` on average.
+    MayFail {
+        work_ms: u64,
+        percent: u64,
+    },
+    /// It fails once after its waits.
+    RateLimited,
+    TenMinutes,
+}
+
+/// The answer for an attempt that has not finished its job.
+#[derive(Clone, Copy)]
+pub(super) struct Nack {
+    pub(super) reason: &'static str,
+    pub(super) delay: Option<Duration>,
+}
+
+impl From<&'static str> for Nack {
+    fn from(reason: &'static str) -> Self {
+        let delay = None;
+        Self { reason, delay }
+    }
 }
 
 impl JobKind {
     pub(super) const fn can_succeed(self) -> bool {
-        matches!(self, Self::Good | Self::FailsOnce)
+        !matches!(
+            self,
+            Self::FailsAtOnce | Self::TimesOut | Self::KillsItsWorker
+        )
     }
 }
 
@@ -31,6 +65,8 @@ pub(super) struct JobHistory {
     pub(super) kind: JobKind,
     /// The number and the start of each attempt outside the outage.
     pub(super) attempts: Vec<(u32, Duration)>,
+    /// The attempts that have failed, which does not include those that asked for a delay.
+    pub(super) failures: u32,
     pub(super) is_done: bool,
 }
 
@@ -38,7 +74,7 @@ pub(super) struct JobHistory {
 pub(super) struct Observations {
     /// The value of a record is its index here.
     pub(super) jobs: Vec<JobHistory>,
-    /// The time that handlers have spent on retries that failed.
+    /// The time that handlers have spent on failing jobs after their first four attempts.
     pub(super) wasted: Duration,
     pub(super) is_outage: bool,
     /// The workers whose processes have to be killed.
@@ -46,6 +82,7 @@ pub(super) struct Observations {
     /// The last job that was done of each key.
     last_of_key: BTreeMap<Vec<u8>, Offset>,
     pub(super) overtaken: usize,
+    pub(super) retries: RetryDelays,
 }
 
 pub(super) struct JobHandler {
@@ -54,39 +91,78 @@ pub(super) struct JobHandler {
     pub(super) seen: Mutex<Observations>,
 }
 
+fn number_of(record: &Record) -> usize {
+    record.text().unwrap().parse().unwrap()
+}
+
 impl JobHandler {
+    /// A worker has received these jobs together, and handles them next.
+    pub(super) fn receive<'a>(&self, records: impl IntoIterator<Item = &'a Record>) {
+        let numbers: Vec<_> = records.into_iter().map(number_of).collect();
+        self.seen.lock().retries.note_received(&numbers);
+    }
+
     pub(super) async fn handle(
         &self,
         worker: usize,
         record: &Record,
         attempt: u32,
-    ) -> Result<(), &'static str> {
-        let number = record.text().unwrap().parse().unwrap();
+    ) -> Result<(), Nack> {
+        let number = number_of(record);
+        let result = self.work(worker, number, attempt).await;
+        if result.is_ok() {
+            self.finish(number, record);
+        }
 
+        let mut seen = self.seen.lock();
+        let failures = &mut seen.jobs[number].failures;
+        let wait = result.err().map(|nack| {
+            *failures += u32::from(nack.delay.is_none());
+            nack.delay.unwrap_or(retry_wait(SECOND, *failures))
+        });
+        seen.retries.note_answer(number, wait);
+        result
+    }
+
+    async fn work(&self, worker: usize, number: usize, attempt: u32) -> Result<(), Nack> {
         match self.begin(number, attempt)? {
-            (JobKind::FailsOnce, true) => Err("the row is locked"),
-            (JobKind::Good | JobKind::FailsOnce, _) => {
-                sleep(self.work_time).await;
-                self.finish(number, record);
-                Ok(())
-            }
-            (JobKind::FailsAtOnce, _) => Err("no such customer"),
+            (JobKind::FailsOnce, 1) => return Err("the row is locked".into()),
+            (JobKind::Good | JobKind::FailsOnce, _) => sleep(self.work_time).await,
+            (JobKind::FailsAtOnce, _) => return Err("no such customer".into()),
             (JobKind::TimesOut, _) => {
                 sleep(TIMEOUT).await;
-                if attempt > 1 {
+                if attempt > FAILURES_BEFORE_TURNS {
                     self.seen.lock().wasted += TIMEOUT;
                 }
-                Err("no answer")
+                return Err("no answer".into());
             }
             (JobKind::KillsItsWorker, _) => {
                 self.seen.lock().crashed.insert(worker);
                 std::future::pending().await
             }
+            (JobKind::MayFail { work_ms, percent }, starts) => {
+                let dice = BuildHasherDefault::<DefaultHasher>::new().hash_one((number, starts));
+                let percent_of_work = 50 + dice / 100 % 100;
+                sleep(Duration::from_millis(work_ms * percent_of_work / 100)).await;
+                if dice % 100 < percent {
+                    return Err("the connection was reset".into());
+                }
+            }
+            (JobKind::RateLimited, starts) => {
+                sleep(3 * SECOND).await;
+                let delay = (starts <= RATE_LIMIT_WAITS).then_some(RATE_LIMIT_DELAY);
+                if starts <= RATE_LIMIT_WAITS + 1 {
+                    let reason = "too many requests";
+                    return Err(Nack { reason, delay });
+                }
+            }
+            (JobKind::TenMinutes, _) => sleep(600 * SECOND).await,
         }
+        Ok(())
     }
 
-    /// Returns the kind of the job, and whether it begins for the first time.
-    fn begin(&self, number: usize, attempt: u32) -> Result<(JobKind, bool), &'static str> {
+    /// Returns the kind of the job, and how often it has begun.
+    fn begin(&self, number: usize, attempt: u32) -> Result<(JobKind, usize), &'static str> {
         let mut seen = self.seen.lock();
         if seen.is_outage {
             return Err("the database is down");
@@ -98,7 +174,7 @@ impl JobHandler {
             &format!("{:?} {number}, attempt {attempt}", job.kind),
         );
         job.attempts.push((attempt, clock::now()));
-        Ok((job.kind, job.attempts.len() == 1))
+        Ok((job.kind, job.attempts.len()))
     }
 
     fn finish(&self, number: usize, record: &Record) {

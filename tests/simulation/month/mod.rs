@@ -1,10 +1,13 @@
-//! The end of a month of a real queue, on default settings: bad jobs harm only themselves.
+//! A month of a real queue, on default settings: on `ordinary` days retries run when they are due,
+//! and at its end bad jobs harm only themselves.
 //!
-//! It begins with the pile of failing jobs that the month has left. Beside a steady load come jobs
+//! That end begins with the pile of failing jobs that the month has left. Beside a steady load come jobs
 //! that kill their workers, a backlog in one partition, a restart of each broker, and an outage.
 
 mod jobs;
+mod ordinary;
 mod queue;
+mod retry_delays;
 mod workers;
 
 use std::ops::Range;
@@ -17,6 +20,8 @@ use quorate_protocol::retry_wait;
 use crate::batch::STACK_BYTES;
 use crate::month::jobs::{JobHistory, JobKind};
 use crate::month::queue::{QueueShape, SimulatedQueue, usual_kind};
+use crate::month::workers::WorkerKind;
+use crate::month::workers::WorkerKind::{Batches, Handlers, Socket, Take};
 use crate::{clock, interpose, trace};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -30,10 +35,10 @@ const BACKLOG: usize = 1_200;
 const MOST_PERCENT: usize = 90;
 const PHASE_TIME_MAX: Duration = Duration::from_secs(480);
 
-const fn shape(order: &'static str, uses_take: bool, size: usize, slots: usize) -> QueueShape {
+const fn shape(order: &'static str, worker: WorkerKind, size: usize, slots: usize) -> QueueShape {
     QueueShape {
         order,
-        uses_take,
+        worker,
         size,
         slots,
     }
@@ -41,18 +46,29 @@ const fn shape(order: &'static str, uses_take: bool, size: usize, slots: usize) 
 
 /// The one cell that has no pile, and other faults.
 const DEAD_GATEWAYS: &str = "dead-gateways";
-const CELLS: [(&str, QueueShape); 11] = [
-    (DEAD_GATEWAYS, shape("none", true, 3, 1)),
-    ("none-one", shape("none", false, 1, 1)),
-    ("none-many", shape("none", false, 3, 2)),
-    ("none-one-take", shape("none", true, 1, 1)),
-    ("none-many-take", shape("none", true, 3, 1)),
-    ("key-one", shape("key", false, 1, 1)),
-    ("key-many", shape("key", false, 3, 2)),
-    ("key-one-take", shape("key", true, 1, 1)),
-    ("key-many-take", shape("key", true, 3, 1)),
-    ("partition-one", shape("partition", false, 1, 1)),
-    ("partition-many", shape("partition", false, 3, 2)),
+/// The names of the cells without bad jobs begin with this.
+const ORDINARY: &str = "ordinary-";
+const CELLS: [(&str, QueueShape); 20] = [
+    ("ordinary-one", shape("none", Handlers, 1, 1)),
+    ("ordinary-many", shape("none", Handlers, 3, 1)),
+    ("ordinary-many-key", shape("key", Handlers, 3, 4)),
+    ("ordinary-one-take", shape("none", Take, 1, 1)),
+    ("ordinary-many-take", shape("none", Take, 3, 1)),
+    ("ordinary-one-batches", shape("none", Batches, 1, 1)),
+    ("ordinary-many-batches", shape("none", Batches, 3, 1)),
+    ("ordinary-one-socket", shape("none", Socket, 1, 1)),
+    ("ordinary-many-socket", shape("none", Socket, 3, 1)),
+    (DEAD_GATEWAYS, shape("none", Take, 3, 1)),
+    ("none-one", shape("none", Handlers, 1, 1)),
+    ("none-many", shape("none", Handlers, 3, 2)),
+    ("none-one-take", shape("none", Take, 1, 1)),
+    ("none-many-take", shape("none", Take, 3, 1)),
+    ("key-one", shape("key", Handlers, 1, 1)),
+    ("key-many", shape("key", Handlers, 3, 2)),
+    ("key-one-take", shape("key", Take, 1, 1)),
+    ("key-many-take", shape("key", Take, 3, 1)),
+    ("partition-one", shape("partition", Handlers, 1, 1)),
+    ("partition-many", shape("partition", Handlers, 3, 2)),
 ];
 
 /// Runs one cell, or `all`. Returns whether all checks hold.
@@ -116,6 +132,10 @@ fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitCheck
     let mut checks = LimitChecks::default();
     if name == DEAD_GATEWAYS {
         lose_gateways(&mut queue, &mut checks);
+        return checks;
+    }
+    if name.starts_with(ORDINARY) {
+        ordinary::run(&mut queue, shape, &mut checks);
         return checks;
     }
 
@@ -187,7 +207,7 @@ fn work_off_a_backlog(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mu
     checks.at_most(
         60,
         100 * wasted / took / slots as u64,
-        "percent of that time for failing retries",
+        "percent of that time for jobs that keep failing",
     );
 }
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use quorate::{Client, Message, Producer};
 use quorate_protocol::FEATURE_LEVELS;
+use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::month::jobs::{JobHandler, JobHistory, JobKind};
-use crate::month::workers::{NAME, TakeMember, run_member};
+use crate::month::workers::{NAME, TakeMember, WorkerKind, run_member};
 use crate::outage::call;
 use crate::world::World;
 
@@ -18,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// All workers together could do this many good jobs in a second, and get a tenth of that.
 const CAPACITY: u32 = 20;
 const JOBS_PER_SECOND: usize = 2;
-/// Good jobs have this many keys. Each bad job has its own. The outage reaches all of them, and the
+/// Good jobs have this many keys. Each bad or very slow job has its own. The outage reaches all of them, and the
 /// responses of two crashed callers of `take` hold less than a tenth.
 const KEYS: usize = 199;
 /// In partition order, bad jobs have partitions of their own. The last is for those that crash.
@@ -29,7 +30,7 @@ const PILE_ATTEMPTS: u32 = 5;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueueShape {
     pub(super) order: &'static str,
-    pub(super) uses_take: bool,
+    pub(super) worker: WorkerKind,
     /// The number of brokers, of workers, and of partitions with good jobs.
     pub(super) size: usize,
     /// The jobs that each worker handles at a time.
@@ -45,6 +46,9 @@ pub(super) struct SimulatedQueue {
     gateway: Option<Arc<TakeMember>>,
     /// The workers that start in the next second.
     stopped: Vec<usize>,
+    /// Ends the callers of `take`, which have no hosts of their own.
+    callers: CancellationToken,
+    pub(super) has_steady_load: bool,
 }
 
 impl SimulatedQueue {
@@ -53,8 +57,7 @@ impl SimulatedQueue {
         let connecting = world.clients[0].start(&world.network);
         let client = call(&mut world, async move { Ok(connecting.connect().await) });
         let producer = call(&mut world, create(client.clone(), shape));
-        let gateway = shape
-            .uses_take
+        let gateway = (shape.worker == WorkerKind::Take)
             .then(|| call(&mut world, TakeMember::join(client.clone())));
 
         let handler = JobHandler {
@@ -69,6 +72,8 @@ impl SimulatedQueue {
             producer,
             gateway,
             stopped: (1..=shape.size).collect(),
+            callers: CancellationToken::new(),
+            has_steady_load: true,
         }
     }
 
@@ -91,6 +96,7 @@ impl SimulatedQueue {
             self.handler.seen.lock().jobs.push(JobHistory {
                 kind,
                 attempts: Vec::new(),
+                failures: 0,
                 is_done: false,
             });
         }
@@ -111,7 +117,8 @@ impl SimulatedQueue {
             JobKind::KillsItsWorker => self.shape.size + last,
             _ => self.shape.size + number % last,
         };
-        let key = if kind.can_succeed() {
+        let is_slow = matches!(kind, JobKind::RateLimited | JobKind::TenMinutes);
+        let key = if kind.can_succeed() && !is_slow {
             format!("{partition}-{}", number % KEYS)
         } else {
             number.to_string()
@@ -178,7 +185,9 @@ impl SimulatedQueue {
         for worker in std::mem::take(&mut self.stopped) {
             self.start_worker(worker);
         }
-        self.publish(JOBS_PER_SECOND, self.shape.size, usual_kind);
+        if self.has_steady_load {
+            self.publish(JOBS_PER_SECOND, self.shape.size, usual_kind);
+        }
 
         let end = clock::now() + SECOND;
         while clock::now() < end {
@@ -190,6 +199,15 @@ impl SimulatedQueue {
                 self.world.clients[worker].host.kill();
                 self.stopped.push(worker);
             }
+        }
+    }
+
+    /// Kills all workers. They start again in the next second.
+    pub(super) fn restart_workers(&mut self) {
+        std::mem::take(&mut self.callers).cancel();
+        for worker in 1..=self.shape.size {
+            self.world.clients[worker].host.kill();
+            self.stopped.push(worker);
         }
     }
 
@@ -211,14 +229,17 @@ impl SimulatedQueue {
         let handler = Arc::clone(&self.handler);
         if let Some(gateway) = &self.gateway {
             let caller = Arc::clone(gateway).run_caller(handler, worker);
-            self.world.clients[0].host.spawn(caller);
+            let killed = self.callers.clone();
+            self.world.clients[0].host.spawn(async move {
+                killed.run_until_cancelled(caller).await;
+            });
             return;
         }
 
-        let slots = self.shape.slots;
+        let shape = self.shape;
         let connecting = self.world.clients[worker].start(&self.world.network);
         self.world.clients[worker].host.spawn(async move {
-            run_member(connecting.connect().await, handler, worker, slots).await;
+            run_member(connecting.connect().await, handler, worker, shape).await;
         });
     }
 }

@@ -103,6 +103,10 @@ const fn explanation(refusal: JobRefusal) -> (ErrorCode, &'static str) {
             ErrorCode::PRECONDITION_FAILED,
             "it is done already, or has become a dead letter",
         ),
+        JobRefusal::Running => (
+            ErrorCode::PRECONDITION_FAILED,
+            "it is running; repeat this when that attempt has failed",
+        ),
         JobRefusal::Undecided => (
             ErrorCode::LEADER_UNKNOWN,
             "the leader does not know its state yet; repeat this after the session timeout",

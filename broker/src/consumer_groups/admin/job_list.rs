@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::internal::micros;
+use quorate_protocol::internal::{FAILURES_BEFORE_TURNS, micros};
 use quorate_protocol::{
-    Blob, Bounded, ErrorCode, JobContents, JobDetails, JobList, JobPlace, JobState, ListJobs,
-    ListedJob, Offset, PartitionCursor, RecordBatch, RecordView, Start, Text, records,
+    Blob, Bounded, ErrorCode, JobContents, JobDetails, JobList, JobPlace, JobRetries, JobRetry,
+    JobState, ListJobs, ListedJob, Offset, PartitionCursor, RecordBatch, RecordView, Start, Text,
+    records,
 };
 use tokio::sync::oneshot;
 
@@ -22,6 +23,7 @@ use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::jobs::{FirstJobs, JobFilter, KnownJob};
 use crate::metadata::ConsumerGroup;
+use crate::partition::cursors::{FailedAttempts, RetryDelay};
 use crate::partition::{Partition, PartitionReadError};
 
 /// The bytes of a key in [`JobContents`].
@@ -99,6 +101,35 @@ impl ConsumerGroups {
             status: self.status(&group, viewer),
         })
     }
+
+    /// What the log says about the earlier attempts of listed jobs.
+    pub(crate) fn job_retries(&self, name: &str, list: &JobList) -> Option<JobRetries> {
+        let group = self.group(name).ok()?;
+        let led = self.led_in("");
+        let led: BTreeMap<_, _> = led.iter().map(|led| (place(led), led)).collect();
+
+        let retry = |job: &ListedJob| {
+            let JobPlace { at, offset, .. } = &job.place;
+            let partition = led.get(&(at.topic.as_str(), at.partition))?;
+            let failure = partition.cursors().read().get(group.id)?.failure(*offset)?;
+
+            let is_due = job.state == JobState::RETRYING && job.due_us.is_none();
+            Some(JobRetry {
+                waits: failure.waits.count,
+                waits_for_turn: is_due && takes_turns(failure),
+            })
+        };
+        let jobs = list.jobs.iter().map(|job| retry(job).unwrap_or_default());
+        let jobs = Bounded::clipped(jobs);
+        Some(JobRetries { jobs })
+    }
+}
+
+/// A retry that an operator has asked for has no time of failure.
+fn takes_turns(failure: FailedAttempts) -> bool {
+    failure.failures() >= FAILURES_BEFORE_TURNS
+        && failure.waits.last_attempt != failure.attempts
+        && failure.delay != RetryDelay::default()
 }
 
 /// The first partitions whose leader may not know all jobs.

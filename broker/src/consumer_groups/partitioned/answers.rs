@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::CRASH_REASON;
 use quorate_protocol::{ErrorCode, Offset, Settle, offset_ranges};
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
 use crate::consumer_groups::strategy::events::{Action, PartitionKey, StreamNumber};
-use crate::consumer_groups::strategy::members::{CRASH_REASON, MemberAssignment};
-use crate::consumer_groups::strategy::retry_policy::{after_silence, stored_failure};
+use crate::consumer_groups::strategy::members::MemberAssignment;
+use crate::consumer_groups::strategy::retry_policy::{DelayKind, after_silence, stored_failure};
 use crate::partition::cursors::CursorChange;
 
 /// Maximum records that one request may skip without settling them. The cursor stores a bit for
@@ -42,8 +43,9 @@ impl PartitionedGroup {
         settle: &Settle,
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
     ) -> Result<(), ErrorCode> {
-        let member = self.members.of_mut(stream);
-        let key = member.and_then(|member| member.assignments.get(&settle.assignment).copied());
+        let member = self.members.of(stream).ok_or(ErrorCode::STALE_GENERATION)?;
+        let marks_waits = member.joining.marks_waits;
+        let key = member.assignments.get(&settle.assignment).copied();
         let key = key.ok_or(ErrorCode::STALE_GENERATION)?;
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
         let assignment = MemberAssignment {
@@ -72,11 +74,16 @@ impl PartitionedGroup {
         }
         // The member waits by itself. The stored backoff is for the next owner.
         let wall = self.wall_start + now;
-        let failed = settle
-            .failed
-            .iter()
-            .map(|failed| stored_failure(failed, wall));
-        partition.queue.extend(failed);
+        for failed in &settle.failed {
+            partition.queue.push(stored_failure(failed, wall));
+            if DelayKind::of(&self.settings, failed, marks_waits) == DelayKind::Wait {
+                partition.queue.push(CursorChange::Wait {
+                    offset: failed.offset,
+                    attempt: failed.attempts,
+                });
+            }
+        }
+
         partition.released |= settle.release;
         partition.advanced_at = now;
         partition.queued.push((stream, settle.request));

@@ -122,7 +122,9 @@ impl PartitionedGroup {
         self.changed.insert(key);
         // All changes recall the partition, but an owner whose handler hangs would never release
         // it. One that is disconnected cannot be told, and keeps the partition for its session.
+        // Parking waits for the release, so that the ack of a running attempt still counts.
         if was == JobState::RUNNING
+            && action != JobAction::Park
             && let Some(assigned) = partition.assigned
             && let Some(owner) = self.members.id_of(assigned.assignment.stream)
         {

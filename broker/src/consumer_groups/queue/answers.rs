@@ -16,7 +16,7 @@ use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::events::{
     NO_STREAM, PartitionKey, ReceiptAnswers, UnusedAnswers,
 };
-use crate::consumer_groups::strategy::retry_policy::after_failure;
+use crate::consumer_groups::strategy::retry_policy::{DelayKind, after_failure};
 use crate::partition::cursors::{LeaseTerms, StoredDelivery};
 
 /// Answers whose receipts are valid.
@@ -202,14 +202,22 @@ impl WorkQueue {
             .get_mut(&key)
             .expect("the answers were checked against this partition");
         if !settle.settled.is_empty() {
-            self.last_ack = now;
+            self.turns.last_ack = now;
         }
-        partition.last_ack = self.last_ack;
+        partition.last_ack = self.turns.last_ack;
+
+        // The leader itself has chosen the delays of answers by receipt.
+        let marks_waits = checked
+            || self
+                .members
+                .get(id)
+                .is_some_and(|member| member.joining.marks_waits);
 
         let mut freed = partition.settle(id, settle);
         for failed in &settle.failed {
             if checked || partition.may_have_had(id, failed) {
-                freed += partition.fail(id, failed, now, self.wall_start);
+                let kind = DelayKind::of(&self.settings, failed, marks_waits);
+                freed += partition.fail(id, failed, kind, now, self.wall_start);
             }
         }
         // Records count towards the member's load only after its claim.

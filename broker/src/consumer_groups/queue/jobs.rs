@@ -22,6 +22,10 @@ impl WorkQueue {
         let key = stored.partition;
         let partition = self.partitions.get(&key).ok_or(JobRefusal::Undecided)?;
         let job = partition.job(change.offset, self.wall_start)?;
+        if (change.action, job.state) == (JobAction::Park, JobState::RUNNING) {
+            return Err(JobRefusal::Running);
+        }
+
         let holder = partition.holder_of(change.offset);
         let assigned = holder.and_then(|id| self.claimed_assignment(id, key));
         let load = assigned.and_then(|assigned| self.loads.get(&assigned.stream));

@@ -7,8 +7,12 @@ use quorate_protocol::ErrorCode;
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::member_load::LeaseLimits;
-use crate::consumer_groups::queue::retry_turns::{RetryClass, SLOW_ATTEMPT};
+use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, StreamNumber};
+
+/// A record that a member has held for this long is not only prefetched. The leader knows the start
+/// of a first attempt only to a second.
+const PREFETCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl WorkQueue {
     /// Leases ready records to the members that have capacity.
@@ -33,31 +37,29 @@ impl WorkQueue {
     }
 
     fn grant_lease(&mut self, now: Duration, stream: StreamNumber, shares: u64) {
-        let keys = self.ready_for(stream);
+        let keys = self.ready_for(now, stream);
         if keys
             .iter()
-            .any(|key| self.lease_to(now, stream, *key, shares, None))
+            .any(|key| self.lease_to(now, stream, *key, shares, now))
         {
             return;
         }
 
-        // A class yields only to other jobs, which may come from another broker.
+        // Failing jobs yield only to other jobs, which may come from another broker.
         let load = &self.loads[&stream];
-        if load.state.is_occupied || load.demand.untried {
-            return;
-        }
-        for (until, class) in self.turns.yielding(now) {
-            if keys
+        let turn = self.turns.yields_until;
+        if turn > now
+            && !load.state.is_occupied
+            && !load.demand.untried
+            && keys
                 .iter()
-                .any(|key| self.lease_to(now, stream, *key, shares, Some(class)))
-            {
-                self.turns.skip(until.saturating_sub(now));
-                return;
-            }
+                .any(|key| self.lease_to(now, stream, *key, shares, turn))
+        {
+            self.turns.yields_until = now;
         }
     }
 
-    /// Makes the classes of the failed retries yield, once a member can take a record again.
+    /// Charges the failed retries, once a member can take a record again.
     pub(super) fn count_failed_retries(&mut self, now: Duration) {
         if self.failed_retries.is_empty() || self.loads.values().all(|load| load.capacity() == 0) {
             return;
@@ -67,8 +69,11 @@ impl WorkQueue {
         // Each busy member has a slot, and so has each record that is held too long to be only
         // prefetched.
         let mut slots = self.loads.values().filter(|load| load.leased > 0).count() as u64;
-        if failed.iter().any(|retry| retry.took >= SLOW_ATTEMPT) {
-            let since = now.saturating_sub(SLOW_ATTEMPT);
+        if failed
+            .iter()
+            .any(|retry| retry.time.end >= retry.time.start + PREFETCH_TIME_MAX)
+        {
+            let since = now.saturating_sub(PREFETCH_TIME_MAX);
             let partitions = self.partitions.values();
             slots = slots.max(
                 partitions
@@ -79,7 +84,7 @@ impl WorkQueue {
 
         for retry in failed {
             self.turns
-                .add_failure(now, retry, u32::try_from(slots).unwrap_or(u32::MAX));
+                .charge(now, &retry, u32::try_from(slots).unwrap_or(u32::MAX));
         }
     }
 
@@ -114,7 +119,7 @@ impl WorkQueue {
     }
 
     /// The partitions with records to lease, in the order in which they are tried for a member.
-    fn ready_for(&self, stream: StreamNumber) -> Vec<PartitionKey> {
+    fn ready_for(&self, now: Duration, stream: StreamNumber) -> Vec<PartitionKey> {
         let member = self
             .members
             .of(stream)
@@ -124,29 +129,35 @@ impl WorkQueue {
         let later = self.ready.range((Bound::Excluded(last), Bound::Unbounded));
         let keys = later.chain(self.ready.range(..=last));
         let mut keys: Vec<PartitionKey> = keys.copied().collect();
+
+        // Partitions with due retries come first, and of the others the next in turn.
+        let urgency = |partition: &QueuePartition| {
+            let line = partition.first_line(|line| self.turns.has_turn(now, line));
+            (line.is_none(), line)
+        };
         if self.settings.priority {
             let topics = &member.joining.topics;
             keys.sort_by_cached_key(|key| {
                 let partition = &self.partitions[key];
                 let position = topics.position(&partition.topic)?;
-                Some((
-                    topics.rank(position, load.lease_count),
-                    partition.last_lease,
-                ))
+                let rank = topics.rank(position, load.lease_count);
+                Some((rank, urgency(partition), partition.last_lease))
             });
+        } else {
+            keys.sort_by_cached_key(|key| urgency(&self.partitions[key]));
         }
         keys
     }
 
-    /// Leases records of one partition to a member. Returns whether it got any. The class `early`
-    /// gets its turn although it yields.
+    /// Leases records of one partition to a member. Returns whether it got any. Retries count if
+    /// they have their turn at `turn`.
     fn lease_to(
         &mut self,
         now: Duration,
         stream: StreamNumber,
         key: PartitionKey,
         shares: u64,
-        early: Option<RetryClass>,
+        turn: Duration,
     ) -> bool {
         let member = self
             .members
@@ -189,7 +200,7 @@ impl WorkQueue {
             is_trial: load.demand.untried,
             one_per_key: self.fetches.contains_key(&stream),
         };
-        let has_turn = |class| early == Some(class) || self.turns.has_turn(now, class);
+        let has_turn = |line| self.turns.has_turn(turn, line);
         let Some((records, alone)) = partition.next_lease(limits, has_turn) else {
             if !partition.has_work(now) {
                 self.ready.remove(&key);

@@ -61,10 +61,8 @@ pub(super) struct WorkQueue {
     /// Sequence number of the last lease.
     last_lease: u64,
     turns: RetryTurns,
-    /// The retries that have failed since a member could last take a record.
+    /// The charged retries that have failed since a member could last take a record.
     failed_retries: Vec<FailedRetry>,
-    /// When a record was last done.
-    last_ack: Duration,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
     /// Partitions with records that may be leased now.
     ready: BTreeSet<PartitionKey>,
@@ -91,7 +89,6 @@ impl WorkQueue {
             last_lease: 0,
             turns: RetryTurns::new(),
             failed_retries: Vec::new(),
-            last_ack: Duration::ZERO,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
             changed: BTreeSet::new(),
@@ -234,7 +231,7 @@ impl WorkQueue {
             return;
         };
 
-        partition.last_ack = self.last_ack;
+        partition.last_ack = self.turns.last_ack;
         partition.end_waits(&self.settings, now, self.wall_start);
         self.failed_retries.append(&mut partition.failed_retries);
         partition.end_replayed_leases(&self.settings);
@@ -565,12 +562,9 @@ impl Strategy for WorkQueue {
         wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));
         wake = wake.min(self.sessions_at);
-        wake = wake.min(
-            self.turns
-                .yielding(now)
-                .first()
-                .map_or(wake, |(until, _)| *until),
-        );
+        if self.turns.yields_until > now {
+            wake = wake.min(self.turns.yields_until);
+        }
         wake = wake.min(withheld_until.unwrap_or(wake));
         if !self.changed.is_empty() {
             wake = now;

@@ -294,6 +294,7 @@ impl World {
                     stays: false,
                     announces: client.id.is_multiple_of(2),
                     delivers_early: true,
+                    marks_waits: false,
                     knows_deliveries: true,
                     resumes: false,
                     process: Default::default(),

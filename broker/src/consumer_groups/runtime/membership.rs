@@ -31,6 +31,7 @@ pub(crate) struct MemberClient {
     pub(crate) announces: bool,
     pub(crate) delivers_early: bool,
     pub(crate) knows_deliveries: bool,
+    pub(crate) marks_waits: bool,
     pub(crate) resumes: bool,
     pub(crate) process: MemberProcess,
 }
@@ -96,6 +97,7 @@ impl ConsumerGroups {
             announces: client.announces,
             delivers_early: client.delivers_early,
             knows_deliveries: client.knows_deliveries,
+            marks_waits: client.marks_waits,
             resumes: client.resumes,
             process: client.process,
         });

@@ -44,6 +44,11 @@ impl Crashes {
         }
     }
 
+    /// The records of at least one crash.
+    pub(crate) const fn suspects(&self) -> &RangeSet {
+        &self.by_count[0]
+    }
+
     /// The suspects of two or more crashes, which must be handled one at a time.
     pub(crate) const fn alone(&self) -> &RangeSet {
         &self.by_count[1]

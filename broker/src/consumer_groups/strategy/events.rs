@@ -316,6 +316,8 @@ pub(crate) struct Joining {
     pub(crate) delivers_early: bool,
     /// Whether it can number its deliveries, as clients can since version 0.7.
     pub(crate) knows_deliveries: bool,
+    /// Whether it reports no requested delay that equals a backoff, as clients since version 0.9.
+    pub(crate) marks_waits: bool,
     /// Whether it passes its records to a worker that continues them after a lost connection.
     pub(crate) resumes: bool,
     pub(crate) process: MemberProcess,

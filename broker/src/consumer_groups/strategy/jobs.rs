@@ -131,6 +131,8 @@ pub(crate) enum JobRefusal {
     /// Its state is not certain at the moment.
     Undecided,
     Done,
+    /// It is to be parked, but its running attempt may still succeed.
+    Running,
     /// It is delayed, and a member would give it back until its delivery time.
     EarlierClient,
 }

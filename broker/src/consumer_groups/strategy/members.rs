@@ -11,8 +11,6 @@ use crate::consumer_groups::strategy::events::{
 
 /// Maximum members of one group on one broker.
 const MEMBERS_MAX: usize = 4_096;
-/// The failure reason stored for an attempt that ended in a crash.
-pub(crate) const CRASH_REASON: &str = "the member ended while it handled the record";
 
 /// A member and its partition assignments.
 #[derive(Debug)]
@@ -378,6 +376,7 @@ mod tests {
                 stays: false,
                 announces: true,
                 delivers_early: true,
+                marks_waits: false,
                 knows_deliveries: true,
                 resumes: false,
                 process: Default::default(),

@@ -3,11 +3,40 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::{micros, millis};
+use quorate_protocol::internal::{is_backoff, micros, millis, requested_delay_ms};
 use quorate_protocol::{FailedLoan, FailedRecord, GroupSettings, LentRecord, Text, retry_wait};
 
 use crate::consumer_groups::strategy::events::DeadLetterWriter;
 use crate::partition::cursors::{CursorChange, RetryDelay};
+
+/// What the delay of a [`FailedRecord`] means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DelayKind {
+    /// The handler has asked for it, so the attempt has not failed.
+    Wait,
+    /// A backoff that begins with this time. It may be too long, because the member of a work queue
+    /// does not know how many earlier attempts were waits.
+    Backoff(Duration),
+    /// The attempt has failed, and its delay must not be shortened.
+    Fixed,
+}
+
+impl DelayKind {
+    /// `marks_waits`: the sender reports no requested delay that equals a backoff.
+    pub(crate) fn of(settings: &GroupSettings, failed: &FailedRecord, marks_waits: bool) -> Self {
+        let first = Duration::from_millis(settings.retry_backoff_ms);
+        if failed.aside || failed.delay_ms == 0 {
+            Self::Fixed
+        } else if marks_waits && is_backoff(first, failed.delay_ms) {
+            Self::Backoff(first)
+        } else if failed.delay_ms == millis(retry_wait(first, failed.attempts)) {
+            // The handler of an earlier client may have asked for exactly this time.
+            Self::Fixed
+        } else {
+            Self::Wait
+        }
+    }
+}
 
 pub(crate) fn is_last_attempt(settings: &GroupSettings, attempt: u32) -> bool {
     (1..=attempt).contains(&settings.retry_attempts_max)
@@ -30,7 +59,13 @@ pub(crate) fn after_failure(
     // A member publishes the dead letter of a record that it gets after its last attempt.
     let most = settings.retry_attempts_max;
     let is_passed_on = is_dead && most > 0 && writer == DeadLetterWriter::NextMember;
-    let backoff = retry_wait(Duration::from_millis(settings.retry_backoff_ms), attempt);
+
+    let first = Duration::from_millis(settings.retry_backoff_ms);
+    let delay_ms = match failed.delay_ms {
+        _ if is_last => 0,
+        Some(delay_ms) => requested_delay_ms(first, delay_ms),
+        None => millis(retry_wait(first, attempt)),
+    };
 
     Some(FailedRecord {
         offset,
@@ -40,11 +75,7 @@ pub(crate) fn after_failure(
             attempt
         },
         aside: is_last && !is_passed_on,
-        delay_ms: if is_last {
-            0
-        } else {
-            failed.delay_ms.unwrap_or_else(|| millis(backoff))
-        },
+        delay_ms,
         reason: failed.reason.clone(),
     })
 }
@@ -76,5 +107,32 @@ pub(crate) fn stored_failure(failed: &FailedRecord, wall: Duration) -> CursorCha
             delay_ms: if failed.aside { 0 } else { failed.delay_ms },
         },
         reason: failed.reason.as_str().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::Offset;
+
+    use super::*;
+
+    #[test]
+    fn delay_of_an_earlier_client_is_never_shortened() {
+        let kinds = |delay_ms| {
+            let third = FailedRecord {
+                offset: Offset::ZERO,
+                attempts: 3,
+                aside: false,
+                delay_ms,
+                reason: Text::default(),
+            };
+            [true, false].map(|marks| DelayKind::of(&GroupSettings::default(), &third, marks))
+        };
+        let backoff = DelayKind::Backoff(Duration::from_secs(1));
+
+        assert_eq!(kinds(4_000), [backoff, DelayKind::Fixed]);
+        assert_eq!(kinds(1_000), [backoff, DelayKind::Wait]);
+        assert_eq!(kinds(4_001), [DelayKind::Wait; 2]);
+        assert_eq!(kinds(0), [DelayKind::Fixed; 2]);
     }
 }

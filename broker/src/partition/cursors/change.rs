@@ -26,6 +26,7 @@
 //! | 25 return (level 7) | offset |
 //! | 26 rewind (level 7) | offset, count, pairs of gap and length |
 //! | 27 stores leases (level 8) | u128 member |
+//! | 28 wait (level 9) | offset, attempt |
 //!
 //! [`CursorChange`] has their effects. A parked record counts as settled.
 
@@ -34,7 +35,7 @@ use std::time::Duration;
 
 use quorate_protocol::internal::levels::{
     CURSOR_DETAILS_LEVEL, DELIVERIES_LEVEL, JOB_ACTIONS_LEVEL, LEASE_NEIGHBOURS_LEVEL,
-    RETRY_REASONS_LEVEL,
+    RETRY_REASONS_LEVEL, WAITS_LEVEL,
 };
 use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
@@ -62,6 +63,7 @@ const DELIVER: u8 = 24;
 const RETURN: u8 = 25;
 const REWIND: u8 = 26;
 const STORES_LEASES: u8 = 27;
+const WAIT: u8 = 28;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -193,6 +195,9 @@ pub(crate) enum CursorChange {
     /// Follows the first [`Self::Hold`] of a member that passes on no record before its
     /// [`Self::Deliver`]. It holds until one of these finds no room. From feature level 8 on.
     StoresLeases { member: MemberId },
+    /// Follows the [`Self::Fail`] of an attempt that has only asked for a delay. From feature level
+    /// 9 on.
+    Wait { offset: Offset, attempt: u32 },
 }
 
 impl CursorChange {
@@ -233,6 +238,7 @@ impl CursorChange {
                 Arc::make_mut(&mut terms).has_neighbours = false;
                 Some(Self::Deliver { terms, records })
             }
+            Self::Wait { .. } if level < WAITS_LEVEL => None,
             change => Some(change),
         }
     }
@@ -259,6 +265,7 @@ impl CursorChange {
             Self::Return { .. } => RETURN,
             Self::Rewind { .. } => REWIND,
             Self::StoresLeases { .. } => STORES_LEASES,
+            Self::Wait { .. } => WAIT,
         }
     }
 
@@ -327,6 +334,10 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.varint(u64::from(generation.get()));
         }
         CursorChange::StoresLeases { member } => writer.u128(member.get()),
+        CursorChange::Wait { offset, attempt } => {
+            writer.varint(offset.get());
+            writer.varint(u64::from(*attempt));
+        }
         CursorChange::Reopen | CursorChange::End => {}
         CursorChange::Set(position) => writer.bytes(&position.to_bytes()),
         CursorChange::Park {
@@ -475,6 +486,10 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
         },
         STORES_LEASES => CursorChange::StoresLeases {
             member: MemberId::new(reader.u128()?),
+        },
+        WAIT => CursorChange::Wait {
+            offset: Offset::new(reader.varint()?),
+            attempt: reader.varint_u32()?,
         },
         REOPEN => CursorChange::Reopen,
         PARK => CursorChange::Park {

@@ -2,6 +2,7 @@
 
 mod jobs;
 mod replay;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use quorate_protocol::{
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::{CursorChange, RetryDelay};
+use crate::partition::cursors::cursor::waits::Waits;
 use crate::partition::cursors::deliveries::{
     DELIVERIES_MAX, LeaseTerms, StoredDeliveries, StoredDelivery,
 };
@@ -57,6 +59,23 @@ pub(crate) struct GroupCursor {
 pub(crate) struct FailedAttempts {
     pub(crate) attempts: u32,
     pub(crate) delay: RetryDelay,
+    pub(crate) waits: Waits,
+}
+
+impl FailedAttempts {
+    pub(crate) fn new(attempts: u32, delay: RetryDelay) -> Self {
+        let waits = Waits::default();
+        Self {
+            attempts,
+            delay,
+            waits,
+        }
+    }
+
+    /// The attempts that have not asked for a delay.
+    pub(crate) const fn failures(self) -> u32 {
+        self.attempts.saturating_sub(self.waits.count)
+    }
 }
 
 impl GroupCursor {
@@ -86,7 +105,7 @@ impl GroupCursor {
         ) in position.failed()
         {
             let delay = RetryDelay { since_us, delay_ms };
-            cursor.fail(*offset, FailedAttempts { attempts, delay }, None);
+            cursor.fail(*offset, FailedAttempts::new(attempts, delay), None);
         }
         for (offset, ParkedReason { attempts, reason }) in position.reasons() {
             let (attempts, reason) = (*attempts, reason.clone());
@@ -98,11 +117,15 @@ impl GroupCursor {
     }
 
     /// What a copy needs of the cursor. A leased record counts as failed until its lease would have
-    /// expired.
+    /// expired, and so do the attempts that have asked for a delay.
     pub(crate) fn position(&self) -> GroupPosition {
-        let failed = self
-            .failed()
-            .map(|(offset, FailedAttempts { attempts, delay })| {
+        let failed = self.failed().map(
+            |(
+                offset,
+                FailedAttempts {
+                    attempts, delay, ..
+                },
+            )| {
                 let RetryDelay { since_us, delay_ms } = delay;
                 (
                     offset,
@@ -112,7 +135,8 @@ impl GroupCursor {
                         delay_ms,
                     },
                 )
-            });
+            },
+        );
         let reasons = self.details.reasons.iter().map(|(offset, why)| {
             let ParkReason { attempts, reason } = why.clone();
             (*offset, ParkedReason { attempts, reason })
@@ -322,7 +346,7 @@ impl GroupCursor {
                 parked: false,
                 delay,
                 ..
-            } => self.fail(offset, FailedAttempts { attempts, delay }, None),
+            } => self.fail(offset, FailedAttempts::new(attempts, delay), None),
             CursorChange::Fail { offset, .. } => self.park(offset),
             CursorChange::Park {
                 offset,
@@ -337,13 +361,14 @@ impl GroupCursor {
                 offset,
                 attempt: attempts,
                 time: delay,
-            } => self.fail(offset, FailedAttempts { attempts, delay }, Some(member)),
+            } => self.fail(offset, FailedAttempts::new(attempts, delay), Some(member)),
             CursorChange::Deliver { terms, records } => self.deliver(&terms, records),
             CursorChange::Return { offset } => self.end_delivery(offset),
             CursorChange::Rewind { from, runs } => self.rewind(from, &runs),
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
             CursorChange::StoresLeases { member } => self.set_stores_leases(member, true),
+            CursorChange::Wait { offset, attempt } => self.count_wait(offset, attempt),
             CursorChange::Reopen => self.reopen(),
             CursorChange::Replay { from, generation } => self.replay(from, generation),
             CursorChange::Retry {
@@ -357,7 +382,7 @@ impl GroupCursor {
                 attempts,
                 delay,
                 reason,
-            } => self.back_off(offset, FailedAttempts { attempts, delay }, reason),
+            } => self.back_off(offset, FailedAttempts::new(attempts, delay), reason),
             CursorChange::Reset { next, generation } => {
                 if generation > self.generation {
                     *self = Self {
@@ -482,7 +507,13 @@ impl GroupCursor {
         writer.varint(self.reach.get());
         self.open.encode(writer);
         writer.count(self.failed.len());
-        for (offset, FailedAttempts { attempts, delay }) in &self.failed {
+        for (
+            offset,
+            FailedAttempts {
+                attempts, delay, ..
+            },
+        ) in &self.failed
+        {
             writer.varint(offset.get());
             writer.varint(u64::from(*attempts));
             delay.encode(writer);
@@ -523,10 +554,7 @@ fn decode_failed(reader: &mut Reader<'_>) -> Result<BTreeMap<Offset, FailedAttem
         {
             return Err(CodecError::Invalid("the failed records are not in order"));
         }
-        let failure = FailedAttempts {
-            attempts: reader.varint_u32()?,
-            delay: RetryDelay::decode(reader)?,
-        };
+        let failure = FailedAttempts::new(reader.varint_u32()?, RetryDelay::decode(reader)?);
         failed.insert(offset, failure);
     }
     Ok(failed)

@@ -20,7 +20,9 @@ use quorate_protocol::{ConsumerGroupId, Offset};
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::decode_changes;
 pub(crate) use crate::partition::cursors::change::{CursorChange, RetryDelay, encode_changes};
-pub(crate) use crate::partition::cursors::cursor::{FAILED_MAX, GroupCursor, HOLDERS_MAX};
+pub(crate) use crate::partition::cursors::cursor::{
+    FAILED_MAX, FailedAttempts, GroupCursor, HOLDERS_MAX,
+};
 use crate::partition::cursors::deliveries::DELIVERIES_MAX;
 pub(crate) use crate::partition::cursors::deliveries::{LeaseTerms, StoredDelivery};
 pub(crate) use crate::partition::cursors::details::BLOCK;
@@ -213,28 +215,49 @@ impl Cursors {
                 .any(|cursor| cursor.repeats.len() > 0)
     }
 
-    /// Encodes the deliveries of all cursors, in the order of [`Self::encode`]. Writes nothing if
-    /// there are none, as below feature level 7.
-    pub(crate) fn encode_deliveries(&self, writer: &mut Writer) {
-        if self.has_deliveries() {
+    fn has_waits(&self) -> bool {
+        let mut cursors = self.by_group.values();
+        cursors.any(|cursor| cursor.waits().next().is_some())
+    }
+
+    /// Encodes the deliveries of all cursors, in the order of [`Self::encode`], and then their
+    /// waits. Leaves out the empty parts at the end, which lower feature levels do not have.
+    pub(crate) fn encode_deliveries_and_waits(&self, writer: &mut Writer) {
+        let has_waits = self.has_waits();
+        if has_waits || self.has_deliveries() {
             for cursor in self.by_group.values() {
                 deliveries::encode(&cursor.deliveries, writer);
                 cursor.repeats.encode(writer);
             }
         }
+
+        if has_waits {
+            for cursor in self.by_group.values() {
+                cursor.encode_waits(writer);
+            }
+        }
     }
 
-    pub(crate) fn decode_deliveries(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+    pub(crate) fn decode_deliveries_and_waits(
+        &mut self,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), CodecError> {
         for cursor in self.by_group.values_mut() {
             cursor.deliveries = deliveries::decode(reader)?;
             cursor.repeats = OffsetSet::decode(reader)?;
         }
         self.recount();
 
-        if !self.has_deliveries() {
-            return Err(CodecError::Invalid("the list of deliveries is empty"));
+        if reader.is_empty() {
+            let is_empty = CodecError::Invalid("the list of deliveries is empty");
+            return self.has_deliveries().then_some(()).ok_or(is_empty);
         }
-        Ok(())
+
+        for cursor in self.by_group.values_mut() {
+            cursor.decode_waits(reader)?;
+        }
+        let is_empty = CodecError::Invalid("the list of waits is empty");
+        self.has_waits().then_some(()).ok_or(is_empty)
     }
 }
 
@@ -303,6 +326,8 @@ mod tests {
                 member: MemberId::new(member)
             }),
             Just(CursorChange::Reopen),
+            (offset(), 1_u32..20)
+                .prop_map(|(offset, attempt)| CursorChange::Wait { offset, attempt }),
             (offset(), 1_u32..20).prop_map(|(offset, attempts)| CursorChange::Park {
                 offset,
                 attempts,
@@ -334,13 +359,13 @@ mod tests {
                 let mut writer = Writer::default();
                 cursors.encode(&mut writer);
                 cursors.encode_details(&mut writer);
-                cursors.encode_deliveries(&mut writer);
+                cursors.encode_deliveries_and_waits(&mut writer);
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 restored = Cursors::decode(&mut reader).unwrap();
                 restored.decode_details(&mut reader).unwrap();
                 if !reader.is_empty() {
-                    restored.decode_deliveries(&mut reader).unwrap();
+                    restored.decode_deliveries_and_waits(&mut reader).unwrap();
                 }
                 prop_assert_eq!(reader.finish(), Ok(()));
                 prop_assert_eq!(&restored, &cursors);
@@ -564,7 +589,7 @@ mod tests {
         );
         cursors.apply(&record).unwrap();
         let mut writer = Writer::default();
-        cursors.encode_deliveries(&mut writer);
+        cursors.encode_deliveries_and_waits(&mut writer);
         assert_eq!(
             writer.into_bytes(),
             [b"\x01\x04\x09", terms, b"\x00"].concat()

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use quorate_protocol::internal::levels::STORED_LEASES_LEVEL;
 use quorate_protocol::{
     Access, Announce, Capacity, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode,
-    FEATURE_CALLERS, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_JOBS, FRAME_HEADER_LEN,
-    Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind, Limits,
-    MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission, Ping, Pong,
-    ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text,
+    FEATURE_CALLERS, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_JOBS, FEATURE_WAITS,
+    FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind,
+    Limits, MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission,
+    Ping, Pong, ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text,
 };
 use tokio::sync::mpsc;
 
@@ -113,6 +113,7 @@ async fn receive_join(
         announces: session.has_feature(FEATURE_FAILING_JOBS),
         delivers_early: session.has_feature(FEATURE_JOBS),
         knows_deliveries: session.has_feature(FEATURE_DELIVERIES),
+        marks_waits: session.has_feature(FEATURE_WAITS),
         resumes: false,
         process: session.member_process(""),
     };

@@ -167,6 +167,16 @@ pub(super) fn add_list_details(session: &Session, reply: &mut TaggedReply) {
     reply.add(&groups(session).statuses(&list, &viewer(session)));
 }
 
+/// Adds the earlier attempts to a page of jobs, unless the group has just been deleted.
+pub(super) fn add_job_retries(session: &Session, wanted: &ListJobs, reply: &mut TaggedReply) {
+    let Ok(details) = JobDetails::from_bytes(reply.reply.body.as_bytes()) else {
+        unreachable!("the body was encoded from a page of jobs");
+    };
+    if let Some(retries) = groups(session).job_retries(wanted.name.as_str(), &details.list) {
+        reply.add(&retries);
+    }
+}
+
 /// Adds the status of a group to its description, unless the group has just been deleted.
 pub(super) fn add_status(session: &Session, wanted: &DescribeGroup, reply: &mut TaggedReply) {
     if let Ok(group) = groups(session).group(wanted.name.as_str()) {

@@ -144,6 +144,11 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
         if let DecodedRequest::Client(wanted) = &wanted {
             add_fields(&session, wanted, &mut tagged);
         }
+        if let DecodedRequest::Added(added) = &wanted
+            && let AddedRequest::ListJobDetails(wanted, _) = &**added
+        {
+            groups::add_job_retries(&session, wanted, &mut tagged);
+        }
         if let Some(before) = before {
             topics::add_census(&session, &before, page, &mut tagged);
         }

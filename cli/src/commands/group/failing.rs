@@ -1,6 +1,7 @@
 //! Finds the failing messages of a group, and says what waits behind them.
 
 use quorate::{Job, JobPage, JobQuery, JobState};
+use quorate_protocol::internal::CRASH_REASON;
 
 use crate::output::{Output, encoding};
 
@@ -16,8 +17,7 @@ pub(super) fn failing_query() -> JobQuery {
 }
 
 pub(super) fn failed_attempts(job: &Job) -> u32 {
-    let running = u32::from(job.state == JobState::Running);
-    job.attempts.unwrap_or(0).saturating_sub(running)
+    job.failures.unwrap_or(0)
 }
 
 /// Reports the failing messages on the first page of [`failing_query`].
@@ -52,7 +52,18 @@ pub(super) fn report_failing(group: &str, order: &str, page: &JobPage, output: &
         "Group {group} has {bound}{}. List them: quorate group jobs {group}",
         encoding::counted(failing.len(), "failing message")
     ));
-    output.note(format_args!("Continue without those that have failed most often: quorate group park {group} --attempts {most}"));
+
+    // In partition order, each record that crashes a member stops its other partitions too.
+    let crashing = failing
+        .iter()
+        .filter(|job| order == "partition" && job.reason.as_deref() == Some(CRASH_REASON));
+    let (which, attempts) = match crashing.map(|job| failed_attempts(job)).min() {
+        Some(fewest) => ("have crashed a member", fewest),
+        None => ("have failed most often", most),
+    };
+    output.note(format_args!(
+        "Continue without those that {which}: quorate group park {group} --attempts {attempts}"
+    ));
 }
 
 fn held_back_by(job: &Job, order: &str) -> Option<String> {

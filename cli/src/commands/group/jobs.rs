@@ -100,13 +100,6 @@ fn row(job: &Job) -> Vec<String> {
     let hidden = || job.contents_hidden.then(|| "(hidden)".to_owned());
     let rest = if job.key_truncated { "..." } else { "" };
     let key = job.key.as_ref().map(|key| encoding::visible(key) + rest);
-    // The broker's clock decides when a message is due.
-    let due = job
-        .due
-        .map(|due| match due.duration_since(job.appended + job.age) {
-            Ok(left) => format!("in {}", encoding::rounded_time(left.as_secs())),
-            Err(_) => "now".to_owned(),
-        });
     let cells = [
         Some(job.address.to_string()),
         key.or_else(hidden),
@@ -115,13 +108,29 @@ fn row(job: &Job) -> Vec<String> {
         job.attempts.map(|count| count.to_string()),
         job.running_time
             .map(|time| encoding::rounded_time(time.as_secs())),
-        due,
+        due(job),
         job.holder.as_ref().map(holder),
         job.reason.clone().or_else(hidden),
     ];
     cells
         .map(|cell| encoding::visible(cell.as_deref().unwrap_or("-").as_bytes()))
         .into()
+}
+
+fn due(job: &Job) -> Option<String> {
+    if job.waits_for_turn {
+        return Some("in its turn".to_owned());
+    }
+
+    // The broker's clock decides when a message is due.
+    match job
+        .due
+        .map(|due| due.duration_since(job.appended + job.age))
+    {
+        Some(Ok(left)) => Some(format!("in {}", encoding::rounded_time(left.as_secs()))),
+        None if job.state != JobState::Retrying => None,
+        _ => Some("now".to_owned()),
+    }
 }
 
 /// The most specific name of a member, and its address. `group describe` has its other names.

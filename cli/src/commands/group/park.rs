@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Admin, Job, RecordAddress};
+use quorate::{Admin, Job, JobState, RecordAddress};
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;
@@ -40,16 +40,19 @@ pub(crate) struct Arguments {
 struct ParkView<'a> {
     name: &'a str,
     dry_run: bool,
-    /// The messages that have failed so often.
+    /// The messages that have failed so often, without the running ones.
     records: usize,
-    /// Fewer if some were done meanwhile.
+    /// Fewer if some were done or have begun to run meanwhile.
     parked: u64,
+    /// The running jobs of a work queue that have failed as often. They may still succeed.
+    running: usize,
     reasons: &'a BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default)]
 struct FailingJobs {
     records: Vec<RecordAddress>,
+    running: usize,
     reasons: BTreeMap<String, u64>,
 }
 
@@ -102,6 +105,7 @@ async fn park(arguments: &Arguments, admin: &Admin, output: &Output) -> Result<E
             dry_run: arguments.dry_run,
             records: found.records.len(),
             parked,
+            running: found.running,
             reasons: &found.reasons,
         })?;
     } else if arguments.dry_run {
@@ -112,6 +116,12 @@ async fn park(arguments: &Arguments, admin: &Admin, output: &Output) -> Result<E
             encoding::counted(parked, "message")
         ))?;
         output.flush()?;
+        let skipped = found.records.len() as u64 - parked;
+        if skipped > 0 {
+            output.note(format_args!(
+                "{skipped} not parked: done or running by now. If they fail again, repeat this command"
+            ));
+        }
         output.note(format_args!(
             "Deliver them again: quorate group redrive {name}"
         ));
@@ -120,6 +130,13 @@ async fn park(arguments: &Arguments, admin: &Admin, output: &Output) -> Result<E
 }
 
 async fn find(arguments: &Arguments, admin: &Admin) -> quorate::Result<FailingJobs> {
+    // In partition order, nearly all failing records are listed as running. Their owner finishes
+    // the attempt before it continues, and an ack still counts.
+    let settings = admin.group_settings(&arguments.name).await?;
+    let is_queue = settings
+        .get("order")
+        .is_some_and(|order| order != "partition");
+
     let mut query = failing_query();
     query.topic.clone_from(&arguments.topic);
     let mut found = FailingJobs::default();
@@ -131,8 +148,14 @@ async fn find(arguments: &Arguments, admin: &Admin) -> quorate::Result<FailingJo
         }
 
         let jobs = page.found.jobs.into_iter();
-        jobs.filter(|job| failed_attempts(job) >= arguments.attempts)
-            .for_each(|job| found.add(job));
+        for job in jobs.filter(|job| failed_attempts(job) >= arguments.attempts) {
+            if is_queue && job.state == JobState::Running {
+                found.running += 1;
+            } else {
+                found.add(job);
+            }
+        }
+
         query.after = page.found.next;
         if query.after.is_none() {
             return Ok(found);
@@ -154,6 +177,12 @@ fn preview(arguments: &Arguments, found: &FailingJobs, output: &Output) -> Resul
             .iter()
             .map(|(reason, count)| vec![count.to_string(), encoding::visible(reason.as_bytes())]);
         output.table(&["MESSAGES", "LAST REASON"], rows.collect())?;
+    }
+    if found.running > 0 {
+        output.line(format_args!(
+            "left alone because they are running: {} more; repeat this command if they fail again",
+            found.running
+        ))?;
     }
     output.flush()
 }

@@ -84,7 +84,8 @@ async fn redrive(
         ("message", "delivered again")
     };
     let counted = encoding::counted(records, what);
-    output.line(format_args!("{counted} of group {name} {done}"))?;
+    let mood = if arguments.dry_run { "would be " } else { "" };
+    output.line(format_args!("{counted} of group {name} {mood}{done}"))?;
     if arguments.dry_run {
         output.note("nothing was changed (--dry-run)");
     }

@@ -287,7 +287,7 @@ fn print(output: &Output, message: &HandledMessage) -> Result<(), Failure> {
                 format!("failed, and no attempt is left: {reason}")
             }
             Some(reason) => format!("failed and will be tried again: {reason}"),
-            None => "parked, because the command rejected it".to_owned(),
+            None => "the command rejected it, and it gets no further attempt".to_owned(),
         };
         output.note(format_args!(
             "{topic}/{partition}@{offset}: {what} (attempt {attempt})"

@@ -189,6 +189,35 @@ async fn lease_names_its_worker_and_outlives_its_gateway() {
 }
 
 #[quorate_tests::test]
+async fn worker_without_resume_has_a_stored_lease_that_ends_with_its_connection() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    create_queue(&mut admin, "socket", 1).await;
+    let mut socket = Socket::admin(&server).await;
+
+    let joined = socket
+        .answer(json!({"type":"join","group":"socket","topics":["socket"]}))
+        .await;
+    let job = socket.next().await;
+    assert_eq!(
+        (&joined["lease_ms"], &job["receipt"]),
+        (&Value::Null, &json!("1"))
+    );
+
+    // Only the lease has a worker without a client id.
+    let holder = running(&mut admin, "socket").await.remove(0)["holder"].take();
+    assert!(
+        holder["client_id"].is_null() && holder["address"].is_string(),
+        "{holder}"
+    );
+
+    drop(socket);
+    let wanted = json!({"topics":["socket"],"wait_ms":8_000});
+    let taken = post(&mut admin, "socket/take", &wanted).await;
+    assert_eq!(taken["records"][0]["attempt"], 1, "{taken}");
+}
+
+#[quorate_tests::test]
 async fn workers_of_one_gateway_have_their_own_addresses() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

@@ -78,16 +78,17 @@ impl Assigned {
         let Some(owned) = state.holding(delivered) else {
             return (false, was_open);
         };
-        let failed_since = counts
+        let failed_since = (counts && !answer.is_wait())
             .then(|| owned.progress.delivered_at(offset))
             .flatten();
+        let wasted = failed_since.map(|since| (owned.progress.failures(offset), since));
         owned.answer(offset, answer, rules, now);
         let broker = owned.broker;
         let recalled = owned.progress.recalled;
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
 
-        if let Some(since) = failed_since {
-            state.note_wasted(delivered.attempt, now.saturating_sub(since), now);
+        if let Some((failures, since)) = wasted {
+            state.note_wasted(failures, now.saturating_sub(since), now);
         }
         state.rate.add(now);
         state.lost.is_recent &= failed;

@@ -41,7 +41,7 @@ impl Assigned {
         let mut late = Vec::new();
         let since = now.checked_sub(timeout);
         for (key, owned) in &mut state.partitions {
-            for (offset, attempt) in since
+            for (offset, _) in since
                 .map(|since| owned.progress.delivered_before(since))
                 .unwrap_or_default()
             {
@@ -51,13 +51,14 @@ impl Assigned {
                 state
                     .lost
                     .withdraw(owned::late(&format!("{topic}/{}", key.1)));
+                let failures = owned.progress.failures(offset);
                 owned.answer(offset, Answer::Overdue, rules, now);
-                late.push((owned.broker, *key, offset, attempt));
+                late.push((owned.broker, *key, offset, failures));
             }
         }
 
-        for (broker, key, offset, attempt) in &late {
-            state.note_wasted(*attempt, timeout, now);
+        for (broker, key, offset, failures) in &late {
+            state.note_wasted(*failures, timeout, now);
             state.in_flight = state.in_flight.saturating_sub(1);
             state.finished(now, *key, Some(*offset), true);
             state.add_urgent_work(*broker);

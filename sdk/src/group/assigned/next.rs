@@ -152,6 +152,7 @@ impl Assigned {
             _ if state.has_priority => {
                 state.next_by_priority(now, wanted, taking, self.options.leases_max())
             }
+            _ if state.is_work_queue() => state.next_job(now, wanted, taking),
             _ => state.next_in_turn(now, wanted),
         }
     }

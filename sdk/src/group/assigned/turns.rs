@@ -9,6 +9,9 @@ use crate::group::state::AssignedState;
 
 /// Records of one partition that are delivered before those of the next one.
 const TURN: u32 = 256;
+/// A broker leases no retry while its prefetched records wait, so in a work queue a turn also ends
+/// after this time.
+const TURN_TIME: Duration = Duration::from_millis(100);
 /// With fewer prefetched records, those of one broker can run out before it has sent more.
 const RESERVE_ENOUGH: usize = 64;
 
@@ -18,10 +21,10 @@ pub(super) fn earliest(one: Option<Duration>, other: Option<Duration>) -> Option
 
 impl AssignedState {
     /// The next record, taking the partitions round-robin.
-    pub(super) fn next_in_turn(&mut self, now: Duration, wanted: Wanted) -> NextDelivery {
+    pub(in crate::group) fn next_in_turn(&mut self, now: Duration, wanted: Wanted) -> NextDelivery {
         let last = self.turn;
         if let Some((key, taken)) = last
-            && (taken < TURN
+            && (taken < TURN && (now < self.turn_ends || !self.is_work_queue())
                 || self
                     .partitions
                     .get(&key)
@@ -44,6 +47,7 @@ impl AssignedState {
             match self.next_of(key, now, wanted) {
                 NextDelivery::Item(item) => {
                     self.turn = Some((key, 1));
+                    self.turn_ends = now + TURN_TIME;
                     return NextDelivery::Item(item);
                 }
                 NextDelivery::Wait(due) => wake = earliest(wake, due),

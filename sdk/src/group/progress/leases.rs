@@ -60,6 +60,24 @@ impl PartitionProgress {
         self.attempts.contains_key(&offset)
     }
 
+    /// Whether a prefetched record has failed before, or was held by a member that has crashed.
+    pub(in crate::group) fn has_prefetched_retry(&self) -> bool {
+        let Some(leases) = &self.leases else {
+            return false;
+        };
+        let [suspects, _] = &self.suspects;
+
+        leases.open.iter().any(|(from, to)| {
+            let failed = self.attempts.range(from..to).map(|(offset, _)| *offset);
+            let crashed = suspects
+                .within(from, to)
+                .flat_map(|(from, to)| from.get()..to.get());
+            failed
+                .chain(crashed.map(Offset::new))
+                .any(|at| !self.delivered.contains_key(&at))
+        })
+    }
+
     /// The number of records that are leased and not yet delivered.
     pub(in crate::group) fn prefetched(&self) -> u64 {
         let open = self.leases.as_ref().map_or(0, |leases| leases.open.len());

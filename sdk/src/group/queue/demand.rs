@@ -78,6 +78,7 @@ impl AssignedState {
         if self.is_work_queue() && !is_known {
             self.interest = Interest::Waiting;
             self.wants_untried = untried;
+            self.await_answers(now);
             self.brokers
                 .values_mut()
                 .for_each(BrokerSession::add_urgent_work);
@@ -106,6 +107,7 @@ impl AssignedState {
         if self.is_work_queue() {
             self.stop_waiting();
             self.batch.last_size = 0;
+            self.rate.delivered_at = now;
             // The caller of a batch has said how many records it needs.
             if self.in_flight > COLLECTING_ABOVE && taking != (Taking::InBatch { several: true }) {
                 self.collecting.add(now);
@@ -122,7 +124,10 @@ impl AssignedState {
         let answered = self.rate.recent(now);
         // The answers for one batch come together, however long it has taken.
         let is_one_batch = self.batch.last_size >= answered.max(BATCH_MIN);
-        let answered = if is_one_batch { 0 } else { answered };
+        // One answer for a long job shows no rate. A job that is prefetched for it would only be kept
+        // from other members, and take the place of a retry.
+        let is_slow = is_one_batch || self.rate.is_isolated;
+        let answered = if is_slow { 0 } else { answered };
         answered.max(self.collecting.recent(now))
     }
 
@@ -186,10 +191,7 @@ impl Assigned {
     pub(in crate::group) fn member_state(&self) -> (MemberState, Option<Duration>) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        let rtt = state
-            .brokers
-            .values()
-            .fold(Duration::ZERO, |rtt, session| rtt.max(session.rtt));
+        let rtt = state.longest_rtt();
         let is_asking = state.wants_record();
 
         let is_occupied = state.occupation.check(now, is_asking, rtt);

@@ -80,9 +80,9 @@ impl AssignedState {
         let (ready, blocked) = self.count_prefetched();
         let round = self.batch.round;
         let awaited = round.and_then(|round| self.awaited(now, round.until));
-        // The broker of a preferred topic need not be the first to answer.
+        // The broker of a retry or of a preferred topic need not be the first to answer.
         if ready >= max && !(self.has_priority && awaited.is_some()) {
-            return None;
+            return awaited.min(self.answer_wait.end(now));
         }
         let completed = self.batch.completed;
         let is_recent = completed.is_some_and(|time| now < time + BUSY_KEY_TIME);
@@ -149,6 +149,9 @@ impl Assigned {
             let was_asking = state.wants_record() || state.batch.wanted > 0;
             state.stop_waiting();
             state.batch.last_size = size;
+            if size > 0 {
+                state.guard.end_batch();
+            }
             if was_asking {
                 state.brokers.values_mut().for_each(BrokerSession::add_work);
             }

@@ -101,6 +101,7 @@ impl Assigned {
             .received
             .add_many(now, usize::try_from(records).unwrap_or_default());
         state.occupation.has_retries |= !lend.failed.is_empty();
+        state.may_have_retry |= !lend.failed.is_empty() || !suspects.is_empty();
         state.offered = state
             .offered
             .or_else(|| state.wants_record().then_some(now));

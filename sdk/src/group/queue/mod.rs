@@ -6,6 +6,7 @@ mod fetch;
 pub(super) mod fetch_round;
 pub(super) mod key_order;
 mod leases;
+pub(super) mod next_job;
 pub(super) mod occupation;
 pub(super) mod rate;
 pub(super) mod receipt;

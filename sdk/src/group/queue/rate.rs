@@ -12,6 +12,10 @@ pub(crate) struct RateMeter {
     began: Duration,
     current: usize,
     before: usize,
+    /// When the application last got a record.
+    pub(crate) delivered_at: Duration,
+    /// Whether the last record was the only one of both windows, and has taken a whole one.
+    pub(crate) is_isolated: bool,
     /// The length of a window, if it is longer.
     pub(crate) window: Duration,
 }
@@ -25,6 +29,8 @@ impl RateMeter {
     pub(crate) fn add_many(&mut self, now: Duration, records: usize) {
         self.turn(now);
         self.current += records;
+        self.is_isolated =
+            self.current + self.before == 1 && now >= self.delivered_at + self.window.max(WINDOW);
     }
 
     /// About how many records the application handles in a window.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::{JobState, MemberId, Offset, RangeSet};
 
-use crate::consumer_groups::queue::retry_turns::{FailureHistory, RetryClass};
+use crate::consumer_groups::queue::retry_turns::{FailureHistory, RetryLine};
 use crate::consumer_groups::strategy::jobs::KnownJob;
 
 /// Maximum failed records in one lease.
@@ -17,7 +17,7 @@ struct RetryState {
     history: FailureHistory,
     /// When the backoff or the receipt lease ends.
     due: Option<Duration>,
-    /// Its place among the due retries of its class.
+    /// Its place among the due retries of its line.
     place: u64,
     /// When this leader has last leased it.
     started: Option<Duration>,
@@ -32,7 +32,7 @@ pub(super) struct FailedAttempts {
     tried: RangeSet,
     /// Those of them that do not wait, by their places. A record keeps its place while a member
     /// holds it, because that may return it.
-    due: BTreeMap<RetryClass, BTreeMap<u64, Offset>>,
+    due: BTreeMap<RetryLine, BTreeMap<u64, Offset>>,
     last_place: u64,
     /// The records whose last attempt an operator has ended, each with the member that held it.
     pub(super) revoked: BTreeMap<Offset, MemberId>,
@@ -51,12 +51,12 @@ impl FailedAttempts {
 
     fn enqueue(&mut self, offset: Offset) {
         if let Some(record) = self.records.get_mut(&offset)
-            && let Some(class) = record.history.class()
+            && let Some(line) = record.history.line()
         {
             self.last_place += 1;
             record.place = self.last_place;
             self.due
-                .entry(class)
+                .entry(line)
                 .or_default()
                 .insert(record.place, offset);
         }
@@ -71,8 +71,8 @@ impl FailedAttempts {
             self.waiting.remove(&(due, offset));
         } else if let Some(line) = record
             .history
-            .class()
-            .and_then(|class| self.due.get_mut(&class))
+            .line()
+            .and_then(|line| self.due.get_mut(&line))
         {
             line.remove(&record.place);
         }
@@ -98,15 +98,13 @@ impl FailedAttempts {
         self.due.values().map(|line| line.len() as u64).sum()
     }
 
-    /// The classes of these retries, in ascending order.
-    pub(super) fn due_classes(&self) -> impl Iterator<Item = RetryClass> {
-        let lines = self.due.iter().filter(|(_, line)| !line.is_empty());
-        lines.map(|(class, _)| *class)
-    }
-
-    /// The retries of one of [`Self::due_classes`], in the order in which they became due.
-    pub(super) fn due_in(&self, class: RetryClass) -> impl Iterator<Item = Offset> {
-        self.due[&class].values().copied()
+    /// Those of one line, in the order in which they became due.
+    pub(super) fn due_in(&self, line: RetryLine) -> impl Iterator<Item = Offset> {
+        self.due
+            .get(&line)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .copied()
     }
 
     pub(super) fn history(&self, offset: Offset) -> FailureHistory {

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::{CRASH_REASON, millis};
 use quorate_protocol::{
-    FailedRecord, GroupSettings, LentRecord, MemberId, Offset, RangeSet, is_delivery_of,
+    FailedRecord, GroupSettings, LentRecord, MemberId, Offset, RangeSet, is_delivery_of, retry_wait,
 };
 
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::queue::retry_turns::{FailedRetry, FailureHistory, RetryClass};
-use crate::consumer_groups::strategy::members::CRASH_REASON;
-use crate::consumer_groups::strategy::retry_policy::{after_silence, stored_failure};
-use crate::partition::cursors::{FAILED_MAX, GroupCursor};
+use crate::consumer_groups::queue::retry_turns::{FailedRetry, FailureHistory, RetryLine};
+use crate::consumer_groups::strategy::retry_policy::{DelayKind, after_silence, stored_failure};
+use crate::partition::cursors::{CursorChange, FAILED_MAX, FailedAttempts, GroupCursor};
 
 impl QueuePartition {
     /// Loads the persisted failures. The log counts the attempt of a timed lease among them.
@@ -31,7 +31,11 @@ impl QueuePartition {
         for (offset, failure) in failures {
             let is_leased = cursor.lessee(offset).is_some();
             let attempts = failure.attempts.saturating_sub(u32::from(is_leased));
-            self.failed.add(offset, FailureHistory::stored(attempts));
+            let history = FailureHistory::stored(FailedAttempts {
+                attempts,
+                ..failure
+            });
+            self.failed.add(offset, history);
 
             let due = now + failure.delay.left(wall_start + now);
             if is_leased || due > now {
@@ -88,41 +92,41 @@ impl QueuePartition {
         &mut self,
         id: MemberId,
         failed: &FailedRecord,
+        kind: DelayKind,
         now: Duration,
         wall_start: Duration,
     ) -> u64 {
-        self.count_failure(failed, now, wall_start);
+        self.count_failure(failed, kind, now, wall_start);
         self.take_held(id, failed.offset, failed.offset.next())
     }
 
-    /// Stores a failed attempt, and parks its record or begins its backoff. `wall_start` is the
+    /// Stores the end of an attempt, and parks its record or begins its delay. `wall_start` is the
     /// Unix time at monotonic time 0.
     pub(super) fn count_failure(
         &mut self,
         failed: &FailedRecord,
+        kind: DelayKind,
         now: Duration,
         wall_start: Duration,
     ) {
         let offset = failed.offset;
-        let started = self
-            .failed
-            .started(offset)
-            .unwrap_or_else(|| self.lease_times.of(offset));
         let before = self.failed.history(offset);
-        let history = before.after(failed.attempts, started..now, self.last_ack);
+        let history = if kind == DelayKind::Wait {
+            before.after_wait(failed.attempts)
+        } else {
+            self.note_charge(offset, now);
+            before.after_failure(failed.attempts, now, self.last_ack)
+        };
 
-        let unrecorded = (offset < self.unrecorded_below).then_some(RetryClass::Unrecorded);
-        if let Some(class) = before.class().or(unrecorded) {
-            let is_empty = |next: &RetryClass| self.failed.due_classes().all(|due| due != *next);
-            self.failed_retries.push(FailedRetry {
-                class,
-                joins: history.class().filter(is_empty),
-                took: now.saturating_sub(started),
-                failed_at: now,
-            });
+        let mut failed = failed.clone();
+        if let DelayKind::Backoff(first) = kind {
+            failed.delay_ms = millis(retry_wait(first, history.failures()));
         }
-
-        self.changes.push(stored_failure(failed, wall_start + now));
+        self.changes.push(stored_failure(&failed, wall_start + now));
+        if history.waits > before.waits {
+            let attempt = failed.attempts;
+            self.changes.push(CursorChange::Wait { offset, attempt });
+        }
         if failed.aside {
             return self.park(offset);
         }
@@ -131,6 +135,33 @@ impl QueuePartition {
         self.failed.add(offset, history);
         self.failed
             .wait(offset, now + Duration::from_millis(failed.delay_ms));
+    }
+
+    /// [`Self::count_failure`] for an attempt that has ended without an answer.
+    pub(super) fn count_silence(
+        &mut self,
+        record: LentRecord,
+        reason: &str,
+        settings: &GroupSettings,
+        now: Duration,
+        wall_start: Duration,
+    ) {
+        let failed = after_silence(settings, record, reason);
+        let kind = DelayKind::of(settings, &failed, true);
+        self.count_failure(&failed, kind, now, wall_start);
+    }
+
+    /// Notes the time of a failed attempt, if its record had failed often enough before.
+    fn note_charge(&mut self, offset: Offset, now: Duration) {
+        let history = self.failed.history(offset);
+        let is_unrecorded = history.attempts == 0 && offset < self.unrecorded_below;
+        let unrecorded = is_unrecorded.then_some(RetryLine::Unrecorded);
+
+        if let Some(line) = history.charged_line().or(unrecorded) {
+            let started = self.failed.started(offset);
+            let time = started.unwrap_or_else(|| self.lease_times.of(offset))..now;
+            self.failed_retries.push(FailedRetry { line, time });
+        }
     }
 
     pub(super) fn park(&mut self, offset: Offset) {
@@ -180,11 +211,7 @@ impl QueuePartition {
             return lease.count_crash();
         }
 
-        self.count_failure(
-            &after_silence(settings, record, CRASH_REASON),
-            now,
-            wall_start,
-        );
+        self.count_silence(record, CRASH_REASON, settings, now, wall_start);
         let leases = self
             .members
             .get_mut(&id)

@@ -148,11 +148,11 @@ impl FreeRecords {
         self.records.contains(offset) && self.keys.as_ref().is_none_or(|keys| keys.has_turn(offset))
     }
 
-    /// Whether an untried record in a range may be leased.
-    pub(super) fn has_untried(&self, from: Offset, below: Offset) -> bool {
+    /// No untried record of a range may be leased before this one, and none at all without it.
+    pub(super) fn first_untried(&self, from: Offset, below: Offset) -> Option<Offset> {
         match &self.keys {
-            Some(keys) => keys.has_ready(from),
-            None => self.untried.within(from, below).next().is_some(),
+            Some(keys) => keys.first_ready(from),
+            None => Some(self.untried.within(from, below).next()?.0),
         }
     }
 
@@ -286,7 +286,7 @@ mod tests {
     fn trial_gets_no_record_that_has_failed() {
         let mut failed = FailedAttempts::default();
         for offset in [0, 1, 3, 8, 9] {
-            failed.add(Offset::new(offset), FailureHistory::stored(1));
+            failed.add(Offset::new(offset), FailureHistory::default().after_wait(1));
         }
         let mut free = free(0..10);
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_protocol::{GroupSettings, JobState, MemberId, Offset, RangeSet};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::queue::retry_turns::LastAnswer;
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob, StoredPosition,
 };
@@ -139,11 +140,10 @@ impl QueuePartition {
         self.changes.push(CursorChange::Finish { offset });
     }
 
-    /// Parks an unfinished record, and takes it from its member.
+    /// Parks an unfinished record that is not running.
     pub(crate) fn park_job(&mut self, offset: Offset, stored: &StoredPosition<'_>) {
         self.changes
             .push(stored.parking(offset, self.failed.attempts(offset)));
-        self.take_from_holder(offset);
         self.park(offset);
     }
 
@@ -158,7 +158,7 @@ impl QueuePartition {
 
         let mut history = self.failed.history(offset);
         history.attempts = attempts;
-        history.is_requested = true;
+        history.last = LastAnswer::RetryRequest;
 
         let holder = job.holder.as_ref().map(|holder| holder.id);
         let revoked_from = holder.or_else(|| self.failed.revoked.get(&offset).copied());

@@ -58,13 +58,13 @@ impl KeyOrder {
     /// Whether no further key can be read, and no record can be leased. `delayed`: how many open
     /// records are delayed.
     pub(super) fn is_full(&self, delayed: u64) -> bool {
-        !self.has_ready(Offset::ZERO)
+        self.first_ready(Offset::ZERO).is_none()
             && self.keys.len() as u64 >= KNOWN_MAX + delayed.min(DELAYED_MAX)
     }
 
     /// Whether the keys of further records are needed.
     pub(super) fn wants_more(&self, delayed: u64) -> bool {
-        let enough = if self.has_ready(Offset::ZERO) {
+        let enough = if self.first_ready(Offset::ZERO).is_some() {
             KNOWN_ENOUGH
         } else {
             KNOWN_MAX
@@ -200,9 +200,10 @@ impl KeyOrder {
         self.ready.len() as u64
     }
 
-    /// Whether a record from `from` on may be leased.
-    pub(super) fn has_ready(&self, from: Offset) -> bool {
-        self.knows_taken_keys() && self.ready.range(from..).next().is_some()
+    /// The first record from `from` on that may be leased.
+    pub(super) fn first_ready(&self, from: Offset) -> Option<Offset> {
+        let first = self.ready.range(from..).next().copied();
+        first.filter(|_| self.knows_taken_keys())
     }
 
     fn knows_taken_keys(&self) -> bool {
@@ -238,7 +239,7 @@ impl KeyOrder {
     ) -> (RangeSet, bool) {
         let capacity = limits.capacity.min(LEASE_RECORDS_MAX);
         let mut leased = RangeSet::default();
-        if !self.has_ready(from) {
+        if self.first_ready(from).is_none() {
             return (leased, false);
         }
 

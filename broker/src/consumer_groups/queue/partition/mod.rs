@@ -118,7 +118,7 @@ pub(super) struct QueuePartition {
     failed: FailedAttempts,
     /// Records below this offset may have failed, although `failed` does not have them.
     unrecorded_below: Offset,
-    /// The retries that have failed since the last visit.
+    /// The charged retries that have failed since the last visit.
     pub(super) failed_retries: Vec<FailedRetry>,
     /// When a record of the group was last done on this broker, as of the last visit or answer.
     pub(super) last_ack: Duration,

@@ -10,16 +10,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::CRASH_REASON;
 use quorate_protocol::{
     GroupSettings, JobHolder, JobState, LentRecord, MemberId, MemberProcess, Offset, RangeSet,
     Text, delivery_id, delivery_number, is_delivery_of,
 };
 
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::queue::retry_turns::FailureHistory;
 use crate::consumer_groups::strategy::jobs::KnownJob;
-use crate::consumer_groups::strategy::members::CRASH_REASON;
-use crate::consumer_groups::strategy::retry_policy::{after_silence, is_last_attempt};
+use crate::consumer_groups::strategy::retry_policy::is_last_attempt;
 use crate::partition::cursors::{
     CursorChange, GroupCursor, LeaseTerms, RetryDelay, StoredDelivery,
 };
@@ -261,7 +260,9 @@ impl QueuePartition {
         match lease.failure {
             Some(reason) => {
                 let attempt = self.failed.next_attempt(offset);
-                self.failed.add(offset, FailureHistory::stored(attempt));
+                let mut history = self.failed.history(offset);
+                history.attempts = attempt;
+                self.failed.add(offset, history);
                 self.changes.push(CursorChange::Fail {
                     offset,
                     attempts: attempt,
@@ -306,8 +307,8 @@ impl QueuePartition {
             }
         }
 
-        let failed = after_silence(settings, LentRecord { offset, attempt }, reason);
-        self.count_failure(&failed, now, wall_start);
+        let record = LentRecord { offset, attempt };
+        self.count_silence(record, reason, settings, now, wall_start);
         self.await_write(offset.next());
     }
 

@@ -13,6 +13,7 @@ use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::partition::free_records::ENOUGH;
 use crate::consumer_groups::strategy::events::{Ownership, TimesRead};
 use crate::consumer_groups::strategy::members::Members;
+use crate::consumer_groups::strategy::retry_policy::DelayKind;
 use crate::partition::cursors::{
     BLOCK, Cursors, HOLDERS_MAX, LeaseTerms, RetryDelay, StoredDelivery, encode_changes,
 };
@@ -133,7 +134,7 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
     let mut partition = lead(&mut log, START);
     assert_eq!(lease(&mut partition, 3).0, [0, 1, 2]);
     let failed = first_failure(offset, 60_000);
-    partition.fail(MEMBER, &failed, START, START);
+    partition.fail(MEMBER, &failed, DelayKind::Fixed, START, START);
     partition.forget(MEMBER, START);
     write(&mut partition, &mut log);
 
@@ -197,7 +198,7 @@ fn record_leased_again_stays_with_its_second_member() {
             claim(&mut partition);
         }
         if partition.may_have_had(MEMBER, &failed) {
-            partition.fail(MEMBER, &failed, START, START);
+            partition.fail(MEMBER, &failed, DelayKind::Fixed, START, START);
         }
         partition.claim(MEMBER, &[], START);
         if failure_comes_first {
@@ -215,7 +216,7 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
     let mut partition = take_over(&log, START);
     let failed = first_failure(offset, 60_000);
     assert!(partition.may_have_had(MEMBER, &failed));
-    partition.fail(MEMBER, &failed, START, START);
+    partition.fail(MEMBER, &failed, DelayKind::Fixed, START, START);
     partition.claim(MEMBER, &[], START);
     assert_eq!(lease(&mut partition, 3), (vec![1, 2], vec![]));
     partition.end_waits(&limited(0), due, START);

@@ -45,9 +45,11 @@ impl GroupCursor {
         self.details.undefer(offset, offset.next());
         self.passed = self.owner().is_some();
         // Otherwise the number of attempts could not decrease.
-        self.failed.remove(&offset);
-        let delay = RetryDelay::default();
-        self.fail(offset, FailedAttempts { attempts, delay }, revoked_from);
+        if let Some(known) = self.failed.get_mut(&offset) {
+            known.attempts = 0;
+        }
+        let failure = FailedAttempts::new(attempts, RetryDelay::default());
+        self.fail(offset, failure, revoked_from);
     }
 
     pub(super) fn finish(&mut self, offset: Offset) {

@@ -3,7 +3,7 @@
 use quorate_protocol::delivery_id;
 
 use super::*;
-use crate::consumer_groups::queue::retry_turns::{RetryClass, SLOW_ATTEMPT};
+use crate::consumer_groups::queue::retry_turns::RetryLine;
 use crate::partition::cursors::FAILED_MAX;
 
 const HOLD: Duration = Duration::from_secs(60);
@@ -42,24 +42,52 @@ fn with_gateway(log: &mut Cursors, records: u64) -> QueuePartition {
 }
 
 #[test]
-fn retries_go_by_their_attempts_and_then_by_their_speed() {
+fn retries_go_in_the_order_in_which_they_are_due_until_their_fourth_failure() {
     let mut partition = lead(&mut log(), START);
     lease(&mut partition, 3);
-    let fast = SLOW_ATTEMPT - Duration::from_millis(1);
 
-    for (offset, attempts, took) in [(0, 2, fast), (1, 1, SLOW_ATTEMPT), (2, 1, fast)] {
+    for (offset, attempts, delay_ms) in [(0, 4, 1), (1, 1, 3), (2, 3, 2)] {
         let failed = FailedRecord {
             attempts,
-            ..first_failure(Offset::new(offset), 0)
+            ..first_failure(Offset::new(offset), delay_ms)
         };
-        partition.fail(MEMBER, &failed, took, START);
+        partition.fail(MEMBER, &failed, DelayKind::Fixed, START, START);
     }
-    partition.end_waits(&limited(0), SLOW_ATTEMPT, START);
+    partition.end_waits(&limited(0), HOLD, START);
 
     assert_eq!(
-        [(); 3].map(|()| lease(&mut partition, 3).0),
+        [(); 3].map(|()| lease(&mut partition, 1).0),
         [[2], [1], [0]]
     );
+}
+
+#[test]
+fn waits_lengthen_no_backoff_at_any_leader() {
+    const WAITS: u32 = 7;
+    let backoff = Duration::from_secs(1);
+    let answer = |attempts| FailedRecord {
+        attempts,
+        ..first_failure(FIRST, 60_000)
+    };
+    let mut log = log();
+    let mut partition = lead(&mut log, START);
+    for attempt in 1..=WAITS {
+        partition.fail(MEMBER, &answer(attempt), DelayKind::Wait, START, START);
+    }
+    write(&mut partition, &mut log);
+
+    for mut leader in [partition, take_over(&log, START)] {
+        leader.fail(
+            MEMBER,
+            &answer(WAITS + 1),
+            DelayKind::Backoff(backoff),
+            START,
+            START,
+        );
+
+        assert_eq!(leader.next_change(START, START), Some(backoff));
+        assert!(leader.failed_retries.is_empty());
+    }
 }
 
 #[test]
@@ -124,6 +152,7 @@ fn full_list_of_failures_costs_no_lease_and_no_turn() {
         partition.fail(
             MEMBER,
             &first_failure(Offset::new(offset), 3_600_000),
+            DelayKind::Fixed,
             START,
             START,
         );
@@ -143,7 +172,7 @@ fn full_list_of_failures_costs_no_lease_and_no_turn() {
         }
     ));
     let (first, _) = next
-        .next_lease(limits(1), |class| class != RetryClass::Unrecorded)
+        .next_lease(limits(1), |line| line != RetryLine::Unrecorded)
         .unwrap();
     assert_eq!(first.first(), Some(untried));
     assert_eq!(lease(&mut next, 9).0, [unrecorded.get(), untried.get()]);
@@ -153,7 +182,13 @@ fn full_list_of_failures_costs_no_lease_and_no_turn() {
 fn pile_of_due_retries_hides_no_new_record() {
     let mut partition = with_gateway(&mut log(), ENOUGH);
     for offset in 0..ENOUGH {
-        partition.fail(MEMBER, &first_failure(Offset::new(offset), 0), START, START);
+        partition.fail(
+            MEMBER,
+            &first_failure(Offset::new(offset), 0),
+            DelayKind::Fixed,
+            START,
+            START,
+        );
     }
     partition.end_waits(&limited(0), START, START);
 

@@ -149,7 +149,7 @@ fn reopened_record_keeps_the_keys_of_earlier_ones() {
         aside: true,
         ..first_failure(Offset::new(2), 0)
     };
-    partition.fail(MEMBER, &rejected, START, START);
+    partition.fail(MEMBER, &rejected, DelayKind::Fixed, START, START);
     retry(&mut partition, rejected.offset);
     write(&mut partition, &mut log);
     assert_eq!(partition.take_key_read(START), Some(FIRST));

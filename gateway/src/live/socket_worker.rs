@@ -1,13 +1,14 @@
-//! A WebSocket's worker that has joined with `resume`.
+//! The worker behind a WebSocket that has joined a group.
 //!
 //! * Each job that it was sent takes one of its slots until it answers, also after the job was
-//!   taken from it. It is told of such a loss.
-//! * In a work queue, a job's lease is stored before the job is sent, and lasts for [`LEASE_TIME`]
-//!   after the connection. The member's session keeps the leases of the jobs that it holds; those
-//!   of the others are renewed here, until their answers are stored.
+//!   taken from it. If it has joined with `resume`, it is told of such a loss.
+//! * In a work queue, a job's lease is stored before the job is sent. With `resume`, it lasts for
+//!   [`LEASE_TIME`] after the connection. The member's session keeps the leases of the jobs that it
+//!   holds; those of the others are renewed here, until their answers are stored.
 //! * The member enforces `handle_timeout_ms` for the jobs that it holds, and this file for the
 //!   others.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
@@ -15,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate::{Group, GroupRecord, LoanReceipt, SettleRecords};
-use quorate_protocol::{GroupOrder, HoldMode, RemoteWorker};
+use quorate_protocol::{GroupOrder, HoldMode, MemberWorker, RemoteWorker};
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::clock::GatewayClock;
@@ -52,11 +53,13 @@ fn prefetch_after(answers: usize, handle_timeout: Option<Duration>) -> usize {
     (answers / 2).min(PREFETCH_MAX)
 }
 
-pub(super) struct ResumingWorker {
+pub(super) struct SocketWorker {
     identity: RemoteWorker,
     slots: usize,
-    /// `None` in partition order, where records have no leases.
-    pub(super) lease_time: Option<Duration>,
+    /// In partition order, records have no leases.
+    pub(super) has_leases: bool,
+    /// Whether it continues its jobs on another connection.
+    pub(super) resumes: bool,
     pub(super) unsent: UnsentJobs,
     /// The answers since the last check.
     pub(super) answers: usize,
@@ -72,26 +75,27 @@ pub(super) struct ResumingWorker {
     failures: Vec<PendingAnswers>,
 }
 
-impl fmt::Debug for ResumingWorker {
+impl fmt::Debug for SocketWorker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ResumingWorker")
+        f.debug_struct("SocketWorker")
             .field("identity", &self.identity)
             .finish_non_exhaustive()
     }
 }
 
-impl ResumingWorker {
+impl SocketWorker {
     pub(super) fn new(
         group: &Group,
-        identity: RemoteWorker,
+        MemberWorker { worker, resumes }: MemberWorker,
         slots: usize,
         handle_timeout: Option<Duration>,
         sender: AnswerSender,
     ) -> Self {
         Self {
-            identity,
+            identity: worker,
             slots,
-            lease_time: (group.settings().order != GroupOrder::Partition).then_some(LEASE_TIME),
+            has_leases: group.settings().order != GroupOrder::Partition,
+            resumes,
             unsent: UnsentJobs::default(),
             answers: 0,
             sender,
@@ -103,6 +107,11 @@ impl ResumingWorker {
             failures: Vec::new(),
             renewal: None,
         }
+    }
+
+    /// How long its jobs outlive the connection, if they do.
+    pub(super) fn lease_time(&self) -> Option<Duration> {
+        (self.has_leases && self.resumes).then_some(LEASE_TIME)
     }
 
     /// Renews the leases of resumed jobs before the join is confirmed, from when on the worker
@@ -164,8 +173,9 @@ impl ResumingWorker {
         cx: &mut Context<'_>,
         group: &Group,
     ) -> quorate::Result<()> {
+        let time = self.lease_time().unwrap_or(Duration::ZERO);
         self.unsent.poll_store(cx, |records| {
-            Box::pin(group.store_leases(records, HoldMode::KEEP, LEASE_TIME, &self.identity))
+            Box::pin(group.store_leases(records, HoldMode::KEEP, time, &self.identity))
         })
     }
 
@@ -206,7 +216,7 @@ impl ResumingWorker {
         {
             self.renewal = None;
             match renewed {
-                Ok(renewed) => lost.extend(renewed.lost.iter().map(ToString::to_string)),
+                Ok(renewed) => lost.extend(sent_receipts(sent, &renewed.lost)),
                 Err(error) => {
                     tracing::debug!(group = group.name(), %error, "could not renew leases; will retry")
                 }
@@ -231,7 +241,7 @@ impl ResumingWorker {
 
     fn adapt_prefetch(&mut self, group: &Group, sent: &SentRecords) {
         let answers = std::mem::take(&mut self.answers);
-        if self.lease_time.is_some() && self.slots > 0 && !group.is_failing() {
+        if self.has_leases && self.slots > 0 && !group.is_failing() {
             self.prefetch = prefetch_after(answers, self.handle_timeout);
         }
 
@@ -272,8 +282,23 @@ impl ResumingWorker {
             });
             self.failures.push(request.into_future());
         }
-        receipts.iter().map(ToString::to_string).collect()
+        sent_receipts(sent, &receipts)
     }
+}
+
+/// The receipts by which the worker knows the jobs with these leases.
+fn sent_receipts(sent: &SentRecords, leases: &[LoanReceipt]) -> Vec<String> {
+    if leases.is_empty() {
+        return Vec::new();
+    }
+
+    let leases: BTreeSet<_> = leases.iter().map(ToString::to_string).collect();
+    let has_one = |job: &SentRecord| {
+        job.lease
+            .is_some_and(|lease| leases.contains(&lease.to_string()))
+    };
+    let jobs = sent.iter().filter(|(_, job)| has_one(job));
+    jobs.map(|(receipt, _)| receipt.clone()).collect()
 }
 
 #[cfg(test)]

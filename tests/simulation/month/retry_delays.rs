@@ -1,0 +1,94 @@
+//! Measures how long retries wait after they are due.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::clock;
+
+/// A backoff begins when the answer reaches the leader, so it ends a little later there.
+const ANSWER_TIME: Duration = Duration::from_millis(100);
+
+struct PendingRetry {
+    due: Duration,
+    /// When a worker first received a new job in its place.
+    overtaken: Option<Duration>,
+}
+
+/// The longest times that retries have waited.
+#[derive(Default)]
+pub(super) struct LongestDelays {
+    /// Since they were due. `None` without any retry.
+    pub(super) late: Option<Duration>,
+    /// Since a handler was free for them.
+    pub(super) overtaken: Duration,
+}
+
+impl LongestDelays {
+    fn add(&mut self, retry: &PendingRetry) {
+        let now = clock::now();
+        self.late = self.late.max(Some(now.saturating_sub(retry.due)));
+        self.overtaken = self.overtaken.max(now - retry.overtaken.unwrap_or(now));
+    }
+}
+
+#[derive(Default)]
+pub(super) struct RetryDelays {
+    pending: BTreeMap<usize, PendingRetry>,
+    /// The jobs that workers have received, and not answered.
+    held: BTreeSet<usize>,
+    longest: LongestDelays,
+}
+
+impl RetryDelays {
+    /// A worker has received these jobs together.
+    pub(super) fn note_received(&mut self, jobs: &[usize]) {
+        let now = clock::now();
+        self.held.extend(jobs);
+
+        let mut has_new_job = false;
+        for job in jobs {
+            match self.pending.remove(job) {
+                Some(retry) => self.longest.add(&retry),
+                None => has_new_job = true,
+            }
+        }
+
+        for retry in self.pending.values_mut() {
+            if has_new_job && now >= retry.due + ANSWER_TIME {
+                retry.overtaken.get_or_insert(now);
+            }
+        }
+    }
+
+    /// `wait` is the time until the next attempt, if there is one.
+    pub(super) fn note_answer(&mut self, job: usize, wait: Option<Duration>) {
+        self.held.remove(&job);
+        if let Some(wait) = wait {
+            self.expect(job, clock::now() + wait);
+        }
+    }
+
+    /// All workers are killed. The jobs that they held or had prefetched are back at `due`.
+    pub(super) fn note_deploy(&mut self, due: Duration) {
+        for retry in self.pending.values_mut() {
+            retry.due = due.max(retry.due);
+            retry.overtaken = None;
+        }
+
+        for job in std::mem::take(&mut self.held) {
+            self.expect(job, due);
+        }
+    }
+
+    fn expect(&mut self, job: usize, due: Duration) {
+        let overtaken = None;
+        self.pending.insert(job, PendingRetry { due, overtaken });
+    }
+
+    /// Returns the delays so far, with those of the retries that still wait, and measures anew.
+    pub(super) fn take_longest(&mut self) -> LongestDelays {
+        let mut longest = std::mem::take(&mut self.longest);
+        self.pending.values().for_each(|retry| longest.add(retry));
+        longest
+    }
+}
