@@ -54,4 +54,7 @@ GRANT SELECT, INSERT ON ledger, invoices TO billing;
 ALTER ROLE billing SET statement_timeout = '3s';
 
 -- Releases the locks of a frozen process. The relay may wait 30 s for a receipt.
-ALTER ROLE ALL SET idle_in_transaction_session_timeout = '45s';
+ALTER ROLE web SET idle_in_transaction_session_timeout = '45s';
+ALTER ROLE fulfilment SET idle_in_transaction_session_timeout = '45s';
+ALTER ROLE relay SET idle_in_transaction_session_timeout = '45s';
+ALTER ROLE billing SET idle_in_transaction_session_timeout = '45s';

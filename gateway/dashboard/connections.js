@@ -36,14 +36,21 @@ export class Connections extends PolledView {
           <p class="warn">The connections of ${name(broker)} are missing: ${reason}</p>`)}
         ${found?.matching === 0 && html`<p class="quiet">No connection matches.</p>`}
         ${found?.matching > 0 && html`
-          <${Table} head=${HEAD} numbers=${[5, 6, 7, 8]} rows=${found.clients.map((client) => row(client, name))} />`}
+          <${Table} head=${HEAD} numbers=${[5, 6, 7, 8]} rows=${found.clients.toSorted(byName).map((client) => row(client, name))} />`}
         ${found?.matching > found?.clients.length && html`
           <p class="quiet">The ${count(found.clients.length)} busiest of ${plural(found.matching, "connection")}. Search for others above.</p>`}
       </section>`;
   }
 }
 
+/** The brokers sort by traffic, which would move the rows each second. */
+function byName(one, other) {
+  const key = (client) => [client.principal, client.client_id, client.broker, client.address].join("\n");
+  return key(one).localeCompare(key(other), "en", { numeric: true });
+}
+
 function row(client, name) {
+  const mean = client.mean_wait_us === null ? "" : ` ${millis(client.mean_wait_us / 1000)}`;
   const traffic = (bytes) => (bytes > 0 ? perSecond(bytes) : none());
   return [
     client.principal,
@@ -55,7 +62,7 @@ function row(client, name) {
     client.round_trip_us === null ? none() : millis(client.round_trip_us / 1000),
     traffic(client.received_bytes_per_second),
     traffic(client.sent_bytes_per_second),
-    client.waits_for ? html`<span class="warn">${client.waits_for}</span>` : none(),
+    client.waits_for ? html`<span class="warn">${client.waits_for}${mean}</span>` : none(),
   ];
 }
 

@@ -114,9 +114,14 @@ impl Caller {
         self.connection.0.as_ref().map(|(_, waits)| waits)
     }
 
-    /// Counts as a wait for the gateway until the result is dropped.
+    /// Counts as a wait for the gateway until the result is dropped. A request waits for its
+    /// turn with the scope `Publish`, and then goes on waiting for its receipts.
     pub(crate) fn await_gateway(&self, scope: WaitScope) -> Option<CountedWait> {
-        Some(self.waits()?.begin(scope, WaitCause::Gateway))
+        let waits = self.waits()?;
+        Some(match scope {
+            WaitScope::Publish => waits.begin(scope, WaitCause::Gateway),
+            WaitScope::Connection => waits.resume(scope, WaitCause::Gateway),
+        })
     }
 
     /// The same caller, whose credentials were issued at this time since the Unix epoch.

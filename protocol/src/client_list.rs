@@ -22,7 +22,7 @@ pub struct ListClients {
 /// The reply to [`ListClients`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientList {
-    /// The matching connections with the most traffic, in that order.
+    /// The first matching connections, in the order of [`ListedClient::rank`].
     pub clients: Bounded<ListedClient, 1_000>,
     /// How many connections match.
     pub matching: u32,
@@ -55,15 +55,25 @@ pub struct ListedClient {
     pub waits_for: Option<Text<32>>,
 }
 
+/// What a [`ClientList`] does not say about waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientMeanWaits {
+    /// For each connection of the list, the mean wait for its cause, in microseconds.
+    pub mean_us: Bounded<Option<u64>, 1_000>,
+}
+
 impl ListedClient {
-    /// Bytes per second in both directions, by which lists are ordered.
+    /// Lists begin with the highest rank: with the longest mean wait if they have only connections
+    /// that wait, and otherwise with the most traffic.
     #[must_use]
-    pub const fn traffic(&self) -> u64 {
-        self.received.saturating_add(self.sent)
+    pub fn rank(&self, mean_wait_us: Option<u64>, wanted: &ListClients) -> impl Ord + use<> {
+        let traffic = self.received.saturating_add(self.sent);
+        (mean_wait_us.filter(|_| wanted.waiting), traffic)
     }
 }
 
 bodies! {
     ListClients,
     ClientList,
+    ClientMeanWaits,
 }

@@ -91,7 +91,7 @@ pub use bounded::{Blob, Bounded, Text, TooLong};
 pub use certificate::{CertificateRenewed, RenewCertificate};
 pub use checksum::{Crc32c, crc32c};
 #[doc(hidden)]
-pub use client_list::{ClientList, LISTED_CLIENTS_MAX, ListClients, ListedClient};
+pub use client_list::{ClientList, ClientMeanWaits, LISTED_CLIENTS_MAX, ListClients, ListedClient};
 pub use cluster::{
     Alarm, BrokerState, BrokerStatus, ClusterChange, ClusterChangeKind, ClusterChanged,
     ClusterHealth, ClusterStatus, ClusterStatusRequest, PartitionCursor, PartitionHealth,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::AccessRuleList;
 use crate::admin::DedupWindow;
 use crate::bounded::{Blob, Bounded, Text};
+use crate::client_list::ClientMeanWaits;
 use crate::control::Reply;
 use crate::copy::{CopyMarks, ListedCopy};
 use crate::frame::{Flags, FrameHeader};
@@ -70,6 +71,10 @@ impl TaggedField for GroupStatuses {
 
 impl TaggedField for JobRetries {
     const TAG: u16 = 22;
+}
+
+impl TaggedField for ClientMeanWaits {
+    const TAG: u16 = 23;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

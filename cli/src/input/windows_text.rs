@@ -20,6 +20,19 @@ pub(crate) enum WindowsArtifact {
     Mark,
     /// Lines end with a carriage return.
     CarriageReturn,
+    /// The input has carriage returns and no newline, so it is one line.
+    OnlyCarriageReturns,
+}
+
+impl WindowsArtifact {
+    pub(crate) const fn help(self) -> &'static str {
+        match self {
+            Self::Utf16 | Self::Mark | Self::CarriageReturn => {
+                "add --windows-text to convert the text"
+            }
+            Self::OnlyCarriageReturns => "for a message per line, convert it with tr '\\r' '\\n'",
+        }
+    }
 }
 
 impl fmt::Display for WindowsArtifact {
@@ -32,6 +45,7 @@ impl fmt::Display for WindowsArtifact {
             Self::CarriageReturn => {
                 "lines end with CRLF: messages contain the carriage return at their end"
             }
+            Self::OnlyCarriageReturns => "lines end with CR alone: the whole input is one message",
         })
     }
 }

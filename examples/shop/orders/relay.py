@@ -12,10 +12,24 @@ from orders.traces import write_spans
 
 IDLE_SECONDS = 0.2
 
+
+class BadHeadersError(Exception):
+    """A row has headers that no message can have."""
+
+
 # The locks make the relays take turns.
-NEXT_ROWS = "SELECT * FROM outbox ORDER BY number LIMIT 500 FOR UPDATE"
-MOVE_ASIDE = "INSERT INTO outbox_refused SELECT *, %s FROM outbox WHERE number = %s"
-REFUSALS = quorate.MessageTooLargeError, quorate.InvalidArgumentError, TypeError, ValueError
+NEXT_ROWS = """SELECT number, id, key, value::text, headers FROM outbox
+               ORDER BY number LIMIT 500 FOR UPDATE"""
+MOVE_ASIDE = """INSERT INTO outbox_refused (number, id, key, value, headers, reason)
+                SELECT number, id, key, value, headers, %s FROM outbox WHERE number = %s"""
+REFUSALS = quorate.MessageTooLargeError, quorate.InvalidArgumentError, BadHeadersError
+
+
+def headers_of(row: DictRow) -> dict[str, str]:
+    headers = row["headers"]
+    if isinstance(headers, dict) and all(isinstance(value, str) for value in headers.values()):
+        return headers
+    raise BadHeadersError("the headers are not an object of strings")
 
 
 async def relay(database: Connection, producer: quorate.Producer) -> int:
@@ -30,7 +44,7 @@ async def relay(database: Connection, producer: quorate.Producer) -> int:
         # One after the other, so that none overtakes a failed one. The limit keeps the turn short.
         for row in by_key[key][:50]:
             try:
-                await producer.send(row["value"], key=key, id=row["id"], headers=row["headers"])
+                await producer.send(row["value"], key=key, id=row["id"], headers=headers_of(row))
             except REFUSALS as error:
                 logging.error("moving row %s to outbox_refused: %s", row["number"], error)
                 refused.append((str(error), row["number"]))

@@ -50,7 +50,12 @@ form.addEventListener('submit', async (event) => {
   }
 });
 
-const feed = async () => (await fetch('feed')).json();
+async function feed() {
+  const response = await fetch('feed');
+  if (!response.ok) throw new Error(`the shop has answered with status ${response.status}`);
+  return response.json();
+}
+
 const { gateways } = await feed();
 for (const href of gateways) document.getElementById('trust')?.append(' ', Object.assign(document.createElement('a'), { href, target: '_blank', text: href }));
 

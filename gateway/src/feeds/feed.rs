@@ -26,6 +26,7 @@ pub(super) struct TopicFeed {
     pub(super) topic: Arc<str>,
     /// Identifies the topic: a topic that is created under the same name later has another id.
     pub(super) id: TopicId,
+    pub(super) is_compacted: bool,
     /// A listener was added or removed.
     pub(super) listeners_changed: Notify,
     /// The ring has new entries.
@@ -58,10 +59,11 @@ pub(crate) enum FeedEnd {
 }
 
 impl TopicFeed {
-    pub(super) fn new(topic: Arc<str>, id: TopicId, ring: EventRing) -> Self {
+    pub(super) fn new(topic: Arc<str>, id: TopicId, is_compacted: bool, ring: EventRing) -> Self {
         Self {
             topic,
             id,
+            is_compacted,
             listeners_changed: Notify::new(),
             grown: Notify::new(),
             state: Mutex::new(FeedState {
@@ -182,7 +184,12 @@ mod tests {
     #[test]
     fn feed_ends_after_idle_timeout_without_listeners() {
         let ring = EventRing::new("0:0".parse().unwrap());
-        let feed = Arc::new(TopicFeed::new(Arc::from("orders"), TopicId::new(1), ring));
+        let feed = Arc::new(TopicFeed::new(
+            Arc::from("orders"),
+            TopicId::new(1),
+            false,
+            ring,
+        ));
         let notifier = Arc::new(Notifier::default());
         let first = feed.listen(&notifier).unwrap();
         assert!(!feed.end_if_unused(at(100), IDLE_TIMEOUT));
@@ -208,7 +215,12 @@ mod tests {
     #[test]
     fn listeners_are_notified_in_groups_without_omission() {
         let ring = EventRing::new("0:0".parse().unwrap());
-        let feed = Arc::new(TopicFeed::new(Arc::from("orders"), TopicId::new(1), ring));
+        let feed = Arc::new(TopicFeed::new(
+            Arc::from("orders"),
+            TopicId::new(1),
+            false,
+            ring,
+        ));
         let notifiers: Vec<_> = std::iter::repeat_with(Arc::<Notifier>::default)
             .take(BATCH_MIN * 3)
             .collect();

@@ -3,7 +3,7 @@
 //!
 //! | [`RecordSource`] | becomes | when |
 //! |---|---|---|
-//! | `Log` | `Ring` | the ring holds every record from the follower's positions on, and all of its history |
+//! | `Log` | `Ring` | the follower has read its history, and the ring holds every record from its positions on |
 //! | `Log` | `Paused` | the subscriber accepts no data, or other readers wait for memory |
 //! | `Ring` | `Paused` | the ring has dropped the follower's next entry |
 //! | `Paused` | `Log` | there is space for output |
@@ -13,8 +13,8 @@
 //! * In each partition, each record is either written once, in order, or reported as missing. The
 //!   log and the ring overlap, so everything passes `Positions::take`, which drops what the
 //!   follower has had.
-//! * `caught_up` follows every record that was committed when the follower started. The ring may
-//!   lag the topic, so its end alone does not show that.
+//! * What was committed when the follower started comes from the log, and before `caught_up`. The
+//!   ring does not learn of records that are removed.
 //! * The index of a follower is never beyond the end of the ring, where it would skip entries.
 //! * A follower that is ordered by time keeps its source: the ring is in the order of arrival.
 
@@ -300,6 +300,11 @@ impl Follower {
             };
             match &entry.content {
                 RingContent::Event(event) => writer.write_event(out, event, &self.next),
+                RingContent::Expiring(expiring) => {
+                    if let Some(event) = expiring.at(self.feeds.clock.wall()) {
+                        writer.write_event(out, event, &self.next);
+                    }
+                }
                 RingContent::Gap(reason) => {
                     let missing = MissingRange {
                         partition: entry.partition,
@@ -422,19 +427,20 @@ impl Follower {
         }
     }
 
-    /// Continues with the ring if no record is missing there; returns whether it did.
-    fn switch_to_ring(&mut self) -> bool {
-        let state = self.listener.feed.state();
-        let Some(index) = state.ring.start_index(&self.next) else {
-            return false;
-        };
+    fn has_history_left(&self) -> bool {
+        let mut ends = self.history_end.iter();
+        ends.any(|(partition, end)| self.next.wants(partition, end))
+    }
 
-        let ring_end = state.ring.end_positions();
-        let is_only_in_log =
-            |(partition, end)| self.next.wants(partition, end) && ring_end.wants(partition, end);
-        if self.history_end.iter().any(is_only_in_log) {
+    /// Continues with the ring if the history is read and no later record is missing there; returns
+    /// whether it did.
+    fn switch_to_ring(&mut self) -> bool {
+        if self.has_history_left() {
             return false;
         }
+        let Some(index) = self.listener.feed.state().ring.start_index(&self.next) else {
+            return false;
+        };
 
         self.source = RecordSource::Ring(index);
         self.was_at_end = true;
@@ -444,7 +450,7 @@ impl Follower {
     /// Whether more events wait for the subscriber than `limit` allows. Always `false` before the
     /// follower has reached the end of the topic, and if it is ordered by time.
     pub(crate) fn is_lagging(&self, limit: QueueLimit) -> bool {
-        if !self.next.is_at_or_after(&self.history_end) {
+        if self.has_history_left() {
             return false;
         }
 

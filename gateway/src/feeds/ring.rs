@@ -4,6 +4,7 @@
 //! the queue needs no memory of its own.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use quorate::GapReason;
 
@@ -26,8 +27,30 @@ pub(super) struct RingEntry {
 pub(super) enum RingContent {
     /// One encoded record.
     Event(Box<[u8]>),
+    /// One encoded record with a time to live.
+    Expiring(Box<ExpiringEvent>),
     /// The records are missing.
     Gap(GapReason),
+}
+
+#[derive(Debug)]
+pub(super) struct ExpiringEvent {
+    pub(super) event: Box<[u8]>,
+    /// A Unix time.
+    pub(super) expires: Duration,
+    /// What takes its place in a compacted topic.
+    pub(super) tombstone: Option<Box<[u8]>>,
+}
+
+impl ExpiringEvent {
+    /// What a reader of the log would get at this Unix time.
+    pub(super) fn at(&self, now: Duration) -> Option<&[u8]> {
+        if now < self.expires {
+            Some(&self.event)
+        } else {
+            self.tombstone.as_deref()
+        }
+    }
 }
 
 /// How much a ring may keep, or how much may wait for a follower.
@@ -70,6 +93,10 @@ impl EventRing {
     pub(super) fn push(&mut self, partition: u32, from: u64, to: u64, content: RingContent) {
         let size = match &content {
             RingContent::Event(event) => event.len() + ENTRY_OVERHEAD,
+            RingContent::Expiring(expiring) => {
+                let tombstone = expiring.tombstone.as_deref().unwrap_or_default();
+                expiring.event.len() + tombstone.len() + 2 * ENTRY_OVERHEAD
+            }
             RingContent::Gap(_) => ENTRY_OVERHEAD,
         };
         let _first = self.end_positions.take(partition, from, to);

@@ -22,7 +22,7 @@ use crate::feeds::event_format::EventFormat;
 use crate::feeds::feed::{FeedEnd, FeedListener, TopicFeed};
 use crate::feeds::notifier::Notifier;
 use crate::feeds::positions::Positions;
-use crate::feeds::ring::{EventRing, QueueLimit, RingContent};
+use crate::feeds::ring::{EventRing, ExpiringEvent, QueueLimit, RingContent};
 use crate::memory::record_bytes;
 use crate::problem::Problem;
 use crate::tasks::GatewayTasks;
@@ -220,7 +220,8 @@ impl TopicFeeds {
         begin.follow_added(true);
         let ring = EventRing::new(begin);
         let name = Arc::from(described.summary.name.as_str());
-        let feed = TopicFeed::new(name, position.topic(), ring);
+        let is_compacted = described.summary.settings.storage == quorate::Storage::Compacted;
+        let feed = TopicFeed::new(name, position.topic(), is_compacted, ring);
         let feed = Arc::new(feed);
         let task = Arc::clone(self).run_feed(Arc::clone(&feed), format, records);
         self.tasks.start_background("HTTP feed of a topic", task);
@@ -300,7 +301,8 @@ impl TopicFeeds {
 
     /// Also trims the ring to its present limit. Returns its size in bytes.
     fn append(&self, feed: &TopicFeed, format: EventFormat, batch: &[Record]) -> u64 {
-        let events: Vec<_> = batch.iter().map(|record| format.encode(record)).collect();
+        let encode = |record| ring_content(record, format, feed.is_compacted);
+        let events: Vec<_> = batch.iter().map(encode).collect();
         let limit = QueueLimit {
             entries: RING_ENTRIES_MAX,
             bytes: self.ring_bytes_max(),
@@ -308,7 +310,6 @@ impl TopicFeeds {
         let mut state = feed.state();
         for (record, event) in batch.iter().zip(events) {
             let (partition, offset) = (record.partition.get(), record.offset.get());
-            let event = RingContent::Event(event.into_boxed_slice());
             let after = offset.saturating_add(1);
             state.ring.push(partition, offset, after, event);
         }
@@ -322,6 +323,24 @@ impl TopicFeeds {
         let all = usize::try_from(self.account.limit(Purpose::Caches) / 2).unwrap_or(usize::MAX);
         (all / rings).clamp(RING_BYTES_MIN, RING_BYTES_MAX)
     }
+}
+
+fn ring_content(record: &Record, format: EventFormat, is_compacted: bool) -> RingContent {
+    let event = format.encode(record).into();
+    let Some(expires) = record.expires_micros() else {
+        return RingContent::Event(event);
+    };
+
+    let tombstone = is_compacted.then(|| {
+        let mut tombstone = record.clone();
+        tombstone.value = None;
+        format.encode(&tombstone).into()
+    });
+    RingContent::Expiring(Box::new(ExpiringEvent {
+        event,
+        expires: Duration::from_micros(expires),
+        tombstone,
+    }))
 }
 
 /// Why no further record was taken from a subscription.

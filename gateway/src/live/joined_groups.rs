@@ -3,7 +3,7 @@
 //!
 //! Memory is bounded: a group sends no further record while the client has too many unsettled ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -167,6 +167,7 @@ impl JoinedGroup {
         self.records.insert(
             receipt,
             SentRecord {
+                turn: Some(((record.place().topic_id, record.partition), *last_receipt)),
                 record: Some(record),
                 lease,
                 is_lost: false,
@@ -225,6 +226,27 @@ impl JoinedGroup {
         }
         job.extended_at = self.worker.now();
         job.extend()
+    }
+
+    /// With `requeue_later`: the records that were sent after one of these from its partition.
+    fn sent_after(&self, receipts: &[&str]) -> Vec<String> {
+        if !self.delivery.requeues_later || self.worker.has_leases || receipts.is_empty() {
+            return Vec::new();
+        }
+
+        let mut first = BTreeMap::new();
+        let turns = receipts
+            .iter()
+            .filter_map(|one| self.records.get(*one)?.turn);
+        for (partition, number) in turns {
+            let least: &mut u64 = first.entry(partition).or_insert(number);
+            *least = number.min(*least);
+        }
+
+        let is_later = |(partition, number)| first.get(&partition).is_some_and(|at| number > *at);
+        let records = self.records.iter();
+        let later = records.filter(|(_, record)| record.turn.is_some_and(is_later));
+        later.map(|(receipt, _)| receipt.clone()).collect()
     }
 
     fn jobs(&self) -> usize {
@@ -442,6 +464,11 @@ impl JoinedGroups {
             return Err(Problem::of(ErrorCode::STALE_GENERATION, detail));
         }
 
+        let nacked = settle.nack.iter().map(|nack| &nack.receipt);
+        let returned: Vec<_> = nacked.chain(requeue).map(String::as_str).collect();
+        let groups = self.all.iter();
+        let later: Vec<_> = groups.flat_map(|one| one.sent_after(&returned)).collect();
+
         let mut stored = Vec::new();
         for receipt in &settle.ack {
             stored.extend(
@@ -461,6 +488,7 @@ impl JoinedGroups {
             }));
         }
         self.requeue(requeue);
+        self.requeue(&later);
         Ok(stored)
     }
 

@@ -18,6 +18,7 @@ mod session;
 mod socket_stream;
 mod socket_timer;
 mod socket_worker;
+mod subscribe;
 mod subscribers;
 mod unsent_jobs;
 mod upgrade;

@@ -1,5 +1,6 @@
 //! WebSocket requests that wait for the brokers. They are started one after another, so that
-//! messages keep their order; receipts are sent in the order in which they arrive.
+//! messages keep their order; receipts are sent in the order in which they arrive. Only a
+//! subscription with `background` starts beside later requests.
 
 use std::fmt;
 use std::pin::Pin;
@@ -8,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::{Client, Error, MessageId, Receipt};
+use quorate::{Client, Error, ErrorCode, MessageId, Receipt};
 use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_net::waits::WaitScope;
 use quorate_protocol::{Access, Permission, RemoteWorker};
@@ -16,18 +17,17 @@ use quorate_protocol::{Access, Permission, RemoteWorker};
 use crate::app::App;
 use crate::clients::producer_cache::{Batching, is_outdated};
 use crate::clients::publication::Publication;
-use crate::feeds::follower::{FollowStart, Follower};
 use crate::feeds::notifier::Notifier;
 use crate::host::Caller;
 use crate::live::joined_groups::JoinedGroup;
 use crate::live::message_id;
-use crate::live::pattern_subscribers::{PatternSubscriber, is_pattern};
-use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName};
-use crate::live::request::{Join, Publish, Request, RequestId, Subscribe};
+use crate::live::reply_writer::{ReplyWriter, SubscriptionName};
+use crate::live::request::{Join, Publish, Request, RequestId};
 use crate::live::sent_record::StoredAnswer;
-use crate::live::subscribers::{Subscriber, Subscribers};
+use crate::live::subscribe::{Subscribed, begin_subscribe};
+use crate::live::subscribers::Subscribers;
+use crate::memory::CONSUMER_BYTES;
 use crate::memory::arrival::body_cost;
-use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, prefetch_bytes};
 use crate::problem::Problem;
 use crate::request::worker::CallerAddress;
 use crate::routes::authenticate::renew;
@@ -39,7 +39,7 @@ const PENDING_MAX: usize = 1_024;
 /// How long the reply to a join waits to learn whether its topics exist.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 
-type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(super) type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The memory for a message of the client.
 #[derive(Debug)]
@@ -53,6 +53,7 @@ pub(super) enum MessageMemory {
 pub(super) struct PendingRequests {
     address: CallerAddress,
     starting: Option<(RequestId, BoxedFuture<Result<Started, Problem>>)>,
+    subscribing: Vec<PendingSubscribe>,
     publishing: Vec<PendingPublish>,
     settling: Vec<PendingSettle>,
 }
@@ -60,10 +61,15 @@ pub(super) struct PendingRequests {
 enum Started {
     /// With a warning for each topic that does not exist.
     Joined(Box<JoinedGroup>, Vec<String>),
-    Subscribed(Box<Subscriber>),
-    SubscribedAll(Box<PatternSubscriber>),
+    Subscribed(Subscribed),
     Renewed(Caller),
     Accepted(MessageId, BoxedFuture<Result<Receipt, Error>>),
+}
+
+struct PendingSubscribe {
+    request: RequestId,
+    name: SubscriptionName,
+    task: BoxedFuture<Result<Subscribed, Problem>>,
 }
 
 struct PendingPublish {
@@ -103,6 +109,7 @@ impl fmt::Debug for PendingRequests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PendingRequests")
             .field("starting", &self.starting.is_some())
+            .field("subscribing", &self.subscribing.len())
             .field("publishing", &self.publishing.len())
             .field("settling", &self.settling.len())
             .finish()
@@ -114,6 +121,7 @@ impl PendingRequests {
         Self {
             address,
             starting: None,
+            subscribing: Vec::new(),
             publishing: Vec::new(),
             settling: Vec::new(),
         }
@@ -126,7 +134,25 @@ impl PendingRequests {
 
     /// Whether another request can be started.
     pub(super) fn can_start(&self) -> bool {
-        self.starting.is_none() && self.publishing.len() + self.settling.len() < PENDING_MAX
+        let pending = self.subscribing.len() + self.publishing.len() + self.settling.len();
+        self.starting.is_none() && pending < PENDING_MAX
+    }
+
+    /// The topics of the subscriptions that start in the background.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
+        self.subscribing.iter().map(|pending| &pending.name.topic)
+    }
+
+    /// Returns whether a subscription of this name was starting.
+    fn cancel(&mut self, name: &SubscriptionName, replies: ReplyWriter, out: &mut Vec<u8>) -> bool {
+        let mut was_starting = false;
+        for pending in self.subscribing.extract_if(.., |one| one.name == *name) {
+            let detail = "the subscription was ended before it had started";
+            let problem = Problem::of(ErrorCode::PRECONDITION_FAILED, detail);
+            replies.error(out, &pending.request, &problem, None);
+            was_starting = true;
+        }
+        was_starting
     }
 
     /// Starts a request. Requests that need no waiting are answered at once.
@@ -147,48 +173,29 @@ impl PendingRequests {
             }
             Request::Unsubscribe { topic, client_id } => {
                 let name = SubscriptionName { topic, client_id };
-                subscribers.remove(&name)?;
+                let was_starting = self.cancel(&name, replies, out);
+                let removed = subscribers.remove(&name);
+                if !was_starting {
+                    removed?;
+                }
                 replies.ack(out, id, &name, None);
                 return Ok(());
             }
             Request::Subscribe(request) => {
-                if is_pattern(&request.topic) {
-                    app.authorize_stream(
-                        caller,
-                        Access::to(Permission::Subscribe).on(&request.topic),
-                    )?;
-                } else {
-                    app.authorize_feed(caller, &request.topic)?;
-                }
                 let (topic, client_id) = (request.topic.clone(), request.client_id.clone());
                 let name = SubscriptionName { topic, client_id };
-                subscribers.check_new(&name)?;
-                let writer = SocketEventWriter::new(name, replies);
-                if is_pattern(&request.topic) {
-                    let permit = app.memory_for(caller).admit(CONSUMER_BYTES)?;
-                    let prefetch = prefetch_bytes(app.account());
-                    Box::pin(subscribe_all(
-                        app.client_for(caller),
-                        request,
-                        writer,
-                        prefetch,
-                        permit,
-                    ))
-                } else {
-                    let notifier = Arc::clone(notifier);
-                    let bytes = request
-                        .ordered_within
-                        .map_or(FOLLOWER_BYTES, |_| CONSUMER_BYTES);
-                    let permit = app.memory_for(caller).admit(bytes)?;
-                    Box::pin(subscribe(
-                        app.clone(),
-                        caller.clone(),
-                        notifier,
-                        request,
-                        writer,
-                        permit,
-                    ))
+                let is_in_background = request.is_in_background;
+                let task = begin_subscribe(app, caller, notifier, request, &name, subscribers)?;
+
+                if is_in_background {
+                    self.subscribing.push(PendingSubscribe {
+                        request: id.clone(),
+                        name,
+                        task,
+                    });
+                    return Ok(());
                 }
+                Box::pin(async { task.await.map(Started::Subscribed) })
             }
             Request::Join(request) => {
                 for topic in &request.topics {
@@ -264,14 +271,8 @@ impl PendingRequests {
         {
             match started {
                 Err(problem) => replies.error(out, id, &problem, None),
-                Ok(Started::Subscribed(subscriber)) => {
-                    let next = Some(subscriber.follower.next());
-                    replies.ack(out, id, &subscriber.writer.subscription, next);
-                    subscribers.add(*subscriber);
-                }
-                Ok(Started::SubscribedAll(subscriber)) => {
-                    replies.ack(out, id, &subscriber.writer.subscription, None);
-                    subscribers.patterns.add(*subscriber);
+                Ok(Started::Subscribed(subscribed)) => {
+                    subscribed.confirm(id, subscribers, replies, out);
                 }
                 Ok(Started::Joined(joined, warnings)) => {
                     joined.confirm(replies, out, id, warnings);
@@ -289,6 +290,16 @@ impl PendingRequests {
             }
             self.starting = None;
         }
+        self.subscribing.retain_mut(|pending| {
+            let Poll::Ready(started) = pending.task.as_mut().poll(cx) else {
+                return true;
+            };
+            match started {
+                Ok(subscribed) => subscribed.confirm(&pending.request, subscribers, replies, out),
+                Err(problem) => replies.error(out, &pending.request, &problem, None),
+            }
+            false
+        });
         self.settling.retain_mut(|settling| {
             let Poll::Ready(stored) = settling.poll(cx) else {
                 return true;
@@ -312,55 +323,6 @@ impl PendingRequests {
         });
         renewed
     }
-}
-
-async fn subscribe(
-    app: App,
-    caller: Caller,
-    notifier: Arc<Notifier>,
-    request: Subscribe,
-    writer: SocketEventWriter,
-    permit: MemoryPermit,
-) -> Result<Started, Problem> {
-    app.check_reach(&request.topic).await?;
-
-    let start = match request.resume {
-        Some(next) => FollowStart::Resume(next.into()),
-        None => FollowStart::At(request.start, request.partitions),
-    };
-    let order = request.ordered_within;
-    let follower = Follower::start(
-        app.feeds(),
-        request.topic.as_str(),
-        request.format,
-        start,
-        order.map(|wait| (wait, caller.principal())),
-        &notifier,
-    )
-    .await?;
-    Ok(Started::Subscribed(Box::new(Subscriber {
-        writer,
-        follower,
-        policy: request.policy,
-        lag_count: 0,
-        _permit: permit,
-    })))
-}
-
-async fn subscribe_all(
-    client: Client,
-    request: Subscribe,
-    writer: SocketEventWriter,
-    prefetch: usize,
-    permit: MemoryPermit,
-) -> Result<Started, Problem> {
-    let subscribe = client.subscribe_topics([request.topic]);
-    let subscribe = subscribe.set("subscribe.prefetch_bytes", &prefetch.to_string());
-    let subscribe = subscribe.ordered_within(request.ordered_within.unwrap_or_default());
-    let subscription = subscribe.from(request.start).await?;
-    let subscriber =
-        PatternSubscriber::new(writer, subscription, request.start, request.format, permit);
-    Ok(Started::SubscribedAll(Box::new(subscriber)))
 }
 
 async fn join(

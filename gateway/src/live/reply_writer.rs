@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::{Gap, GapReason, Group, MessageId, Receipt};
+use quorate::{Gap, GapReason, Group, MessageId, Receipt, TopicId};
 use quorate_json::{InheritedView, timestamp};
 use quorate_protocol::internal::millis;
 use serde::Serialize;
@@ -11,6 +11,7 @@ use serde_json::Map;
 use serde_json::value::RawValue;
 
 use crate::clock::GatewayClock;
+use crate::feeds::event_id::EventId;
 use crate::feeds::follower::{EventWriter, MissingRange};
 use crate::feeds::positions::Positions;
 use crate::json_text::json_text;
@@ -43,6 +44,9 @@ pub(crate) struct AckContent<'a> {
     /// The next offset of each partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     resume: Option<BTreeMap<String, u64>>,
+    /// The same as text that also names the topic, for `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<String>,
     #[serde(flatten)]
     published: Option<PublishReceipt>,
 }
@@ -90,6 +94,9 @@ pub(crate) struct InfoContent<'a> {
     subscription: Option<&'a SubscriptionName>,
     #[serde(flatten)]
     gap: Option<GapContent>,
+    /// Where the subscription is, for `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<String>,
 }
 
 /// The content of messages about a consumer group.
@@ -160,19 +167,20 @@ pub(super) struct SubscriptionName {
 pub(super) struct ReplyWriter(pub(super) GatewayClock);
 
 impl ReplyWriter {
-    /// Confirms that a subscription was ended, or was started at the positions `next`.
+    /// Confirms that a subscription was ended, or was started at a position.
     pub(super) fn ack(
         self,
         out: &mut Vec<u8>,
         id: &RequestId,
         name: &SubscriptionName,
-        next: Option<&Positions>,
+        start: Option<&EventId<'_>>,
     ) {
         let content = AckContent {
             topic: &name.topic,
             status: "ok",
             client_id: Some(&name.client_id),
-            resume: next.map(offsets_by_partition),
+            resume: start.map(|start| offsets_by_partition(start.next)),
+            position: start.map(ToString::to_string),
             published: None,
         };
         self.write(out, "ack", id, content, self.now());
@@ -199,6 +207,7 @@ impl ReplyWriter {
             status: "ok",
             client_id: None,
             resume: None,
+            position: None,
             published: Some(published),
         };
         let ts = receipt.timestamp.map_or_else(|| self.now(), timestamp);
@@ -309,6 +318,7 @@ impl ReplyWriter {
             msg: "draining",
             subscription: None,
             gap: None,
+            position: None,
         };
         let group = Some(group);
         self.write(
@@ -332,6 +342,7 @@ impl ReplyWriter {
             msg,
             subscription,
             gap: missing.map(GapContent::from),
+            position: None,
         };
         self.write(out, "info", &None, content, self.now());
     }
@@ -405,6 +416,8 @@ pub(super) struct SocketEventWriter {
     replies: ReplyWriter,
     /// The end of each event's JSON object, with the client id.
     event_end: Box<[u8]>,
+    /// None for a pattern of topics.
+    topic_hash: Option<u32>,
 }
 
 impl SocketEventWriter {
@@ -415,7 +428,18 @@ impl SocketEventWriter {
             event_end: format!(",\"client_id\":{client_id}}}").into_bytes().into(),
             subscription,
             replies,
+            topic_hash: None,
         }
+    }
+
+    pub(super) fn of_topic(mut self, topic: TopicId) -> Self {
+        self.topic_hash = Some(topic.hash32());
+        self
+    }
+
+    pub(super) fn position<'a>(&self, next: &'a Positions) -> Option<EventId<'a>> {
+        let topic_hash = self.topic_hash?;
+        Some(EventId { topic_hash, next })
     }
 }
 
@@ -432,8 +456,14 @@ impl EventWriter for SocketEventWriter {
         self.replies.info(out, "gap", subscription, Some(missing));
     }
 
-    fn write_caught_up(&self, out: &mut Vec<u8>, _next: &Positions) {
-        let subscription = Some(&self.subscription);
-        self.replies.info(out, "caught_up", subscription, None);
+    fn write_caught_up(&self, out: &mut Vec<u8>, next: &Positions) {
+        let content = InfoContent {
+            msg: "caught_up",
+            subscription: Some(&self.subscription),
+            gap: None,
+            position: self.position(next).map(|position| position.to_string()),
+        };
+        self.replies
+            .write(out, "info", &None, content, self.replies.now());
     }
 }

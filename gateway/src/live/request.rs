@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::feeds::event_format::EventFormat;
+use crate::feeds::event_id::LastEventId;
 use crate::feeds::ordered_reader::order_wait;
 use crate::feeds::positions::Positions;
 use crate::live::pattern_subscribers::is_pattern;
@@ -64,7 +65,9 @@ pub(super) struct Subscribe {
     pub(super) client_id: String,
     pub(super) start: Start,
     /// Takes precedence over `start`.
-    pub(super) resume: Option<Positions>,
+    pub(super) resume: Option<LastEventId>,
+    /// Whether later requests are read while it starts.
+    pub(super) is_in_background: bool,
     /// Empty: all partitions.
     pub(super) partitions: Vec<u32>,
     pub(super) policy: SlowPolicy,
@@ -122,6 +125,8 @@ pub(super) struct GroupDelivery {
     pub(super) format: EventFormat,
     /// In partition order, a record is sent only after the answer for the one before it.
     pub(super) one_per_partition: bool,
+    /// In partition order, a record that goes back takes the later ones of its partition with it.
+    pub(super) requeues_later: bool,
 }
 
 /// Why a request is invalid, as a sentence.
@@ -166,9 +171,18 @@ pub(crate) struct RequestFields {
     /// In a group with partition order, sends a record only after the answer for the one before it
     /// in its partition, so that no record overtakes a failed one. Default: false.
     one_per_partition: Option<bool>,
+    /// In a group with partition order, `nack` and `requeue` also give back the unanswered records
+    /// that were sent later from the same partition. Default: false.
+    requeue_later: Option<bool>,
     /// The name of the worker in the list of jobs, at most 128 bytes.
     name: Option<String>,
     resume: Option<ResumeField>,
+    /// A position, or the id of a server-sent event, after which a subscription continues. Unlike
+    /// resume, it names its topic. It takes precedence over from and last_n.
+    after: Option<String>,
+    /// Later requests do not wait until this subscription has started, and an unsubscribe cancels
+    /// its start. Default: false.
+    background: Option<bool>,
     /// With false, a group that does not exist is an error. Default: true.
     create: Option<bool>,
     /// A record without an answer or `extend` for so many milliseconds has failed an attempt, and
@@ -353,21 +367,17 @@ impl RequestFields {
             }
         }
 
-        let resume = match &self.resume {
-            None => Ok(None),
-            Some(_) if is_pattern(&topic) => {
-                Err("offsets are of one topic, not of a pattern".to_owned())
-            }
-            Some(ResumeField::Receipts(_)) => {
-                Err("give the next offset of each partition, not a list".to_owned())
-            }
-            Some(ResumeField::Offsets(offsets)) => {
-                Positions::resumed(offsets, &self.partitions).map(Some)
-            }
-        };
+        let resume = self.resumed_positions()?;
+        if resume.is_some() && is_pattern(&topic) {
+            let field = self.after.as_ref().map_or("resume", |_| "after");
+            return Err(format!(
+                "{field}: offsets are of one topic, not of a pattern"
+            ));
+        }
 
         Ok(Subscribe {
-            resume: resume.map_err(|wrong| format!("resume: {wrong}"))?,
+            resume,
+            is_in_background: self.background == Some(true),
             topic,
             client_id: self.client_id()?,
             start,
@@ -376,6 +386,30 @@ impl RequestFields {
             policy: self.policy.unwrap_or_default(),
             ordered_within,
         })
+    }
+
+    fn resumed_positions(&self) -> Result<Option<LastEventId>, InvalidReason> {
+        match (&self.resume, &self.after) {
+            (None, None) => Ok(None),
+            (Some(_), Some(_)) => {
+                Err("resume and after each say where to continue: give one".to_owned())
+            }
+            (Some(ResumeField::Receipts(_)), None) => {
+                Err("resume: give the next offset of each partition, not a list".to_owned())
+            }
+            (Some(ResumeField::Offsets(offsets)), None) => {
+                let next = Positions::resumed(offsets, &self.partitions);
+                Ok(Some(
+                    next.map_err(|wrong| format!("resume: {wrong}"))?.into(),
+                ))
+            }
+            (None, Some(after)) => {
+                let last = after.parse::<LastEventId>();
+                let mut last = last.map_err(|wrong| format!("after: {wrong}"))?;
+                last.next.follow_added(self.partitions.is_empty());
+                Ok(Some(last))
+            }
+        }
     }
 
     fn group(&mut self) -> Result<String, InvalidReason> {
@@ -412,6 +446,7 @@ impl RequestFields {
             delivery: GroupDelivery {
                 format: self.format(),
                 one_per_partition: self.one_per_partition == Some(true),
+                requeues_later: self.requeue_later == Some(true),
             },
             topics: self.topics,
             name: self.name,

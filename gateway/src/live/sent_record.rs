@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{ErrorCode, Group, GroupRecord, LoanReceipt, SettleRecords, SettledRecords};
+use quorate_protocol::{PartitionId, TopicId};
 use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
@@ -31,6 +32,9 @@ pub(super) struct SentRecord {
     pub(super) record: Option<GroupRecord>,
     /// `None` if it has no stored lease.
     pub(super) lease: Option<LoanReceipt>,
+    /// Its partition, and its number among the sent records. `None` if it is from an earlier
+    /// connection.
+    pub(super) turn: Option<((TopicId, PartitionId), u64)>,
     /// Whether the client was told that the record was taken from it.
     pub(super) is_lost: bool,
     /// When it was sent or last extended, counted from the join of its worker.

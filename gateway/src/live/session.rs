@@ -197,7 +197,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Checks whether the caller may still follow its topics.
     fn check_access(&self) -> Result<(), Problem> {
         self.app.check_credentials(&self.caller)?;
-        let mut topics = self.subscribers.topics();
+        let mut topics = self.subscribers.topics().chain(self.requests.topics());
         topics.try_for_each(|topic| self.app.check_following(&self.caller, topic))
     }
 

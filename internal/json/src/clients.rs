@@ -7,7 +7,8 @@ use serde::Serialize;
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClientListView {
-    /// The matching connections with the most traffic, in that order.
+    /// The matching connections with the most traffic, in that order. With `waiting`, those with
+    /// the longest mean wait.
     clients: Vec<ClientConnectionView>,
     /// How many connections match, including those beyond the limit.
     matching: u64,
@@ -37,8 +38,10 @@ struct ClientConnectionView {
     received_bytes_per_second: u64,
     /// To the client.
     sent_bytes_per_second: u64,
-    /// The cause of its longest waits, such as `quota` or `disk`; `null` if it has hardly waited.
+    /// The cause of its longest waits, such as `quota` or `disk`; `null` if none is unusual.
     waits_for: Option<String>,
+    /// The mean of those waits, within the measured second. `null` at a broker of version 0.8 too.
+    mean_wait_us: Option<u64>,
 }
 
 /// The waits for one cause on one broker.
@@ -62,7 +65,7 @@ struct UnansweredBrokerView {
 impl From<&ClientReport> for ClientListView {
     fn from(report: &ClientReport) -> Self {
         let clients = report.clients.iter();
-        let clients = clients.map(|(broker, client)| ClientConnectionView {
+        let clients = clients.map(|(broker, client, mean_wait_us)| ClientConnectionView {
             broker: broker.get(),
             transport: client.transport.to_string(),
             principal: client.principal.to_string(),
@@ -74,6 +77,7 @@ impl From<&ClientReport> for ClientListView {
             received_bytes_per_second: client.received,
             sent_bytes_per_second: client.sent,
             waits_for: client.waits_for.as_ref().map(ToString::to_string),
+            mean_wait_us: *mean_wait_us,
         });
 
         let waits = report.publish_waits.iter();

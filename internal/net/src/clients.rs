@@ -12,13 +12,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::waits::{ClientWaits, PublishWaits, WaitCause, WaitTimes};
+use crate::waits::{CAUSES, ClientWaits, PublishWaits, WaitCause, WaitSum};
 
 /// How long a measurement takes.
 pub const MEASURED_TIME: Duration = Duration::from_secs(1);
-/// Every publish waits a little. A connection is said to wait from this time in a second on.
+/// Every publish waits a little. A connection is said to wait if its mean wait is this long. No wait
+/// for a quota or for fairness is usual, so for these the sum in a second counts.
 const WAITED_MIN: Duration = Duration::from_millis(100);
-/// Further measurements wait, because each holds about 150 bytes for each connection.
+/// Further measurements wait, because each holds about 200 bytes for each connection.
 const MEASUREMENTS_MAX: usize = 16;
 
 /// A connection of some transport.
@@ -68,8 +69,8 @@ pub struct MeasuredClient {
     pub age: Duration,
     /// Its bytes per second.
     pub rates: ClientTraffic,
-    /// The cause with its longest waits.
-    pub waits_for: Option<WaitCause>,
+    /// Of the causes with unusual waits, the one with the most time, and its mean wait.
+    pub waits_for: Option<(WaitCause, Duration)>,
 }
 
 /// The result of a measurement.
@@ -172,22 +173,33 @@ impl ClientRegistry {
 }
 
 impl RegisteredConnection {
-    fn sums(&self, now: Duration) -> (ClientTraffic, WaitTimes) {
+    fn sums(&self, now: Duration) -> (ClientTraffic, [WaitSum; CAUSES]) {
         let connection = &self.connection;
-        (connection.traffic(), connection.waits().times(now))
+        (connection.traffic(), connection.waits().sums(now))
     }
 
     fn since(
         &self,
-        (traffic_before, waits_before): (ClientTraffic, WaitTimes),
+        (traffic_before, waits_before): (ClientTraffic, [WaitSum; CAUSES]),
         took: Duration,
         now: Duration,
     ) -> Option<MeasuredClient> {
         let (traffic, waits) = self.sums(now);
-        let waited = waits - waits_before;
-        let longest = WaitCause::ALL
-            .into_iter()
-            .max_by_key(|cause| waited[*cause]);
+        let sums = waits_before.into_iter().zip(waits);
+        let unusual =
+            WaitCause::ALL
+                .into_iter()
+                .zip(sums)
+                .filter_map(|(cause, (before, after))| {
+                    let waited = after.waited.saturating_sub(before.waited);
+                    let begun = after.begun.wrapping_sub(before.begun);
+                    let mean = waited / begun.saturating_add(before.waiting).max(1);
+
+                    let is_limit = matches!(cause, WaitCause::Quota | WaitCause::Fairness);
+                    let decisive = if is_limit { waited } else { mean };
+                    (decisive >= WAITED_MIN).then_some((waited, (cause, mean)))
+                });
+        let longest = unusual.max_by_key(|(waited, _)| *waited);
         let rate = |bytes: u64| {
             u64::try_from(u128::from(bytes) * 1_000 / took.as_millis()).unwrap_or(u64::MAX)
         };
@@ -200,7 +212,7 @@ impl RegisteredConnection {
                 sent: rate(traffic.sent.saturating_sub(traffic_before.sent)),
                 round_trip: traffic.round_trip,
             },
-            waits_for: longest.filter(|cause| waited[*cause] >= WAITED_MIN),
+            waits_for: longest.map(|(_, waits_for)| waits_for),
         })
     }
 }
@@ -265,13 +277,23 @@ mod tests {
         let connection = SteadyConnection(registry.waits().clone(), waits.clone());
         let listed = registry.add(Arc::new(connection));
 
-        for (millis, expected) in [(100, Some(WaitCause::Disk)), (99, None)] {
-            let waiting = async {
-                let _wait = waits.begin(WaitScope::Publish, WaitCause::Disk);
-                tokio::time::sleep(Duration::from_millis(millis)).await;
-            };
-            let (measured, ()) = tokio::join!(registry.measure(), waiting);
+        for (cause, batches, millis, is_listed) in [
+            (WaitCause::Disk, 1, 100, true),
+            (WaitCause::Disk, 1, 99, false),
+            (WaitCause::Follower, 300, 99, false),
+            (WaitCause::Follower, 300, 100, true),
+            (WaitCause::Quota, 10, 10, true),
+            (WaitCause::Quota, 9, 11, false),
+        ] {
+            let time = Duration::from_millis(millis);
+            let waiting = (0..batches).map(|_| async {
+                drop(waits.begin(WaitScope::Publish, cause));
+                let _wait = waits.resume(WaitScope::Connection, cause);
+                tokio::time::sleep(time).await;
+            });
+            let (measured, _) = tokio::join!(biased; registry.measure(), join_all(waiting));
 
+            let expected = is_listed.then_some((cause, time));
             assert_eq!(measured.clients[0].waits_for, expected);
             assert_eq!(measured.clients[0].rates.received, 1_000);
         }

@@ -28,7 +28,7 @@ pub enum WaitCause {
     Follower,
 }
 
-const CAUSES: usize = 6;
+pub(crate) const CAUSES: usize = 6;
 
 impl WaitCause {
     /// All causes.
@@ -76,10 +76,22 @@ impl Sub for WaitTimes {
     }
 }
 
+/// The waits of one connection for one cause, up to some time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WaitSum {
+    pub(crate) waited: Duration,
+    /// How many have begun.
+    pub(crate) begun: u32,
+    /// How many have not ended.
+    pub(crate) waiting: u32,
+}
+
 /// The waits of one cause.
 #[derive(Clone, Copy, Debug, Default)]
 struct WaitTally {
     waiting: u32,
+    /// Wraps around.
+    begun: u32,
     /// The sum up to `updated`.
     waited: Duration,
     updated: Duration,
@@ -104,13 +116,15 @@ impl RefUnwindSafe for WaitLedger {}
 
 impl WaitLedger {
     #[expect(clippy::indexing_slicing, reason = "each cause has a place")]
-    fn change(&self, now: Duration, ended: Option<WaitCause>, begun: Option<WaitCause>) {
+    fn change(&self, now: Duration, ended: Option<WaitCause>, begun: Option<(WaitCause, bool)>) {
         let mut tallies = self.0.lock();
         if let Some(cause) = ended {
             tallies[cause as usize].advance(now).waiting -= 1;
         }
-        if let Some(cause) = begun {
-            tallies[cause as usize].advance(now).waiting += 1;
+        if let Some((cause, is_new)) = begun {
+            let tally = tallies[cause as usize].advance(now);
+            tally.waiting += 1;
+            tally.begun = tally.begun.wrapping_add(is_new.into());
         }
     }
 
@@ -183,17 +197,31 @@ pub enum WaitScope {
 impl ClientWaits {
     /// Begins a wait, which lasts until the result is dropped.
     pub fn begin(&self, scope: WaitScope, cause: WaitCause) -> CountedWait {
+        self.start(scope, cause, true)
+    }
+
+    /// Like [`Self::begin`], for the second part of a wait, which counts as the same one.
+    pub fn resume(&self, scope: WaitScope, cause: WaitCause) -> CountedWait {
+        self.start(scope, cause, false)
+    }
+
+    fn start(&self, scope: WaitScope, cause: WaitCause, is_new: bool) -> CountedWait {
         let wait = CountedWait {
             client: self.clone(),
             scope,
             cause,
         };
-        wait.record(None, Some(cause));
+        wait.record(None, Some((cause, is_new)));
         wait
     }
 
-    pub(crate) fn times(&self, now: Duration) -> WaitTimes {
-        self.0.own.times(now)
+    /// In the order of [`WaitCause::ALL`].
+    pub(crate) fn sums(&self, now: Duration) -> [WaitSum; CAUSES] {
+        self.0.own.0.lock().each_mut().map(|tally| WaitSum {
+            waited: tally.advance(now).waited,
+            begun: tally.begun,
+            waiting: tally.waiting,
+        })
     }
 }
 
@@ -210,12 +238,12 @@ impl CountedWait {
     /// Goes on with another cause.
     pub fn set_cause(&mut self, cause: WaitCause) {
         if cause != self.cause {
-            self.record(Some(self.cause), Some(cause));
+            self.record(Some(self.cause), Some((cause, true)));
             self.cause = cause;
         }
     }
 
-    fn record(&self, ended: Option<WaitCause>, begun: Option<WaitCause>) {
+    fn record(&self, ended: Option<WaitCause>, begun: Option<(WaitCause, bool)>) {
         let ClientLedgers { own, publishes } = &*self.client.0;
         let now = publishes.now();
 
@@ -256,6 +284,6 @@ mod tests {
 
         let seconds = |times: WaitTimes| [Quota, Disk, Follower].map(|at| times[at].as_secs());
         assert_eq!(seconds(all.times()), [0, 2, 3]);
-        assert_eq!(seconds(client.times(all.now())), [1, 1, 3]);
+        assert_eq!(seconds(client.0.own.times(all.now())), [1, 1, 3]);
     }
 }

@@ -666,6 +666,7 @@ structs! {
     CountRemovedJobs { topic partitions retention_bytes retention_time_ms }
     ListClients { filter waiting limit }
     ClientList { clients matching publish_waits }
+    ClientMeanWaits { mean_us }
     ListedClient { transport principal client_id version address age_ms round_trip_us received sent waits_for }
     RemovedJobs { delayed parked incomplete }
     CheckGrowth { topics partitions replicas replicas_on_disk groups }
@@ -973,6 +974,7 @@ wire_types! {
         RemovedJobs: "removed_jobs",
         ListClients: "list_clients",
         ClientList: "client_list",
+        ClientMeanWaits: "client_mean_waits",
         CheckGrowth: "check_growth",
         AnswerDeliveries: "answer_deliveries",
         DeliveriesAnswered: "deliveries_answered",

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_net::clients::MEASURED_TIME;
-use quorate_protocol::{BrokerId, LISTED_CLIENTS_MAX, ListClients, ListedClient, Text, rpc};
+use quorate_protocol::{
+    BrokerId, ClientList, ClientMeanWaits, LISTED_CLIENTS_MAX, ListClients, ListedClient, Text, rpc,
+};
 
-use crate::admin::{Admin, if_unknown_before};
+use crate::admin::{Admin, if_unknown_before, malformed};
 use crate::error::{Error, Result};
 
 /// Which connections to list.
@@ -47,8 +49,9 @@ impl ClientQuery {
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ClientReport {
-    /// The matching connections with the most traffic, in that order.
-    pub clients: Vec<(BrokerId, ListedClient)>,
+    /// The first matching connections, each with its mean wait in microseconds, if its broker has
+    /// one.
+    pub clients: Vec<(BrokerId, ListedClient, Option<u64>)>,
     /// How many connections match.
     pub matching: u64,
     /// For each broker and cause, the time per second that publishes have waited.
@@ -71,14 +74,14 @@ impl Admin {
         let limit = core.options.client.request_timeout + MEASURED_TIME;
 
         let brokers = core.current_brokers().await?;
-        let ask = |id| self.ask_broker_within(limit, id, rpc::LIST_CLIENTS, request);
+        let ask = |id| self.ask_broker_with_fields(limit, id, rpc::LIST_CLIENTS, request);
         let ids: Vec<_> = brokers.iter().map(|broker| broker.id).collect();
         let answers = join_all(ids.clone().into_iter().map(ask)).await;
 
         let mut report = ClientReport::default();
         for (broker, answer) in ids.into_iter().zip(answers) {
             match answer.map_err(|error| if_unknown_before("0.8", error, "list of clients")) {
-                Ok(list) => report.add(broker, list),
+                Ok((list, fields)) => report.add(broker, list, fields.get().map_err(malformed)?),
                 Err(error) => report.unanswered.push((broker, error)),
             }
         }
@@ -90,17 +93,19 @@ impl Admin {
         }
 
         let clients = &mut report.clients;
-        clients.sort_by_key(|(_, client)| Reverse(client.traffic()));
+        clients.sort_by_key(|(_, client, mean_us)| Reverse(client.rank(*mean_us, request)));
         clients.truncate(query.limit.into());
         Ok(report)
     }
 }
 
 impl ClientReport {
-    fn add(&mut self, broker: BrokerId, list: quorate_protocol::ClientList) {
+    fn add(&mut self, broker: BrokerId, list: ClientList, waits: Option<ClientMeanWaits>) {
+        let mut means = waits.into_iter().flat_map(|waits| waits.mean_us.into_vec());
+
         self.matching += u64::from(list.matching);
         for client in list.clients.into_vec() {
-            self.clients.push((broker, client));
+            self.clients.push((broker, client, means.next().flatten()));
         }
         for (cause, micros) in list.publish_waits.into_vec() {
             let time = Duration::from_micros(micros);

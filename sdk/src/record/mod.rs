@@ -162,9 +162,15 @@ impl Record {
 impl Record {
     /// Whether its time set by [`Message::expires_at`](crate::Message::expires_at) has passed.
     pub(crate) fn is_expired(&self, now_micros: u64) -> bool {
-        let time = self.headers.get(EXPIRES_HEADER);
-        let time = time.and_then(|time| std::str::from_utf8(time).ok()?.parse::<u64>().ok());
-        time.is_some_and(|time| time <= now_micros)
+        self.expires_micros().is_some_and(|time| time <= now_micros)
+    }
+
+    /// When it expires, as a Unix time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expires_micros(&self) -> Option<u64> {
+        let time = self.headers.get(EXPIRES_HEADER)?;
+        std::str::from_utf8(time).ok()?.parse().ok()
     }
 
     /// A copy that does not keep the memory of the other records of its batch.

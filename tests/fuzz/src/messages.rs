@@ -228,6 +228,7 @@ pub(crate) fn run(input: &[u8]) {
         0x3D: ListClients,
         0x3E: ClientList,
         0x3F: JobRetries,
+        0x40: ClientMeanWaits,
         0x1E: AnswerDeliveries,
         0x1F: DeliveriesAnswered,
         0xE2: ForCaller,

@@ -121,7 +121,7 @@ fn expect_cause(scene: &mut Scene, cause: &str) -> Result<String, String> {
 
     let all: f64 = after.iter().map(|(one, sum)| sum - before[one]).sum();
     let percent = 100.0 * (after[cause] - before[cause]) / all;
-    let causes = clients.iter().flat_map(|(_, client)| &client.waits_for);
+    let causes = clients.iter().flat_map(|(_, client, _)| &client.waits_for);
     let named = causes.filter(|named| named.as_str() == cause).count();
 
     let figures = format!(

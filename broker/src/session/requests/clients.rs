@@ -5,33 +5,45 @@ use std::net::SocketAddr;
 
 use quorate_net::clients::{ClientNames, MeasuredClient, MeasuredClients};
 use quorate_protocol::internal::micros;
-use quorate_protocol::{Bounded, ClientList, ListClients, ListedClient, Text};
+use quorate_protocol::{Bounded, ClientList, ClientMeanWaits, ListClients, ListedClient, Text};
 
-use crate::session::connection::Session;
+use crate::session::requests::running::Running;
 
-pub(super) async fn list(session: &Session, wanted: &ListClients) -> ClientList {
-    select(&session.service().clients().measure().await, wanted)
+pub(super) async fn list(at: &Running<'_>, wanted: &ListClients) -> ClientList {
+    let (list, waits) = select(&at.session.service().clients().measure().await, wanted);
+    *at.mean_waits.lock() = Some(waits);
+    list
 }
 
-fn select(measured: &MeasuredClients, wanted: &ListClients) -> ClientList {
+fn select(measured: &MeasuredClients, wanted: &ListClients) -> (ClientList, ClientMeanWaits) {
     let filter = wanted.filter.as_str().to_ascii_lowercase();
     let mut matching: Vec<_> = measured
         .clients
         .iter()
         .filter(|client| !wanted.waiting || client.waits_for.is_some())
         .filter(|client| has_text(&client.names, &filter))
-        .map(listed)
+        .map(|client| {
+            (
+                listed(client),
+                client.waits_for.map(|(_, mean)| micros(mean)),
+            )
+        })
         .collect();
-    matching.sort_by_key(|client| Reverse(client.traffic()));
+    matching.sort_by_key(|(client, mean_us)| Reverse(client.rank(*mean_us, wanted)));
+
+    let count = u32::try_from(matching.len()).unwrap_or(u32::MAX);
+    matching.truncate(wanted.limit.into());
+    let mean_us = Bounded::clipped(matching.iter().map(|(_, mean_us)| *mean_us));
 
     let waits = measured.publish_waits.iter();
-    ClientList {
-        matching: u32::try_from(matching.len()).unwrap_or(u32::MAX),
-        clients: Bounded::clipped(matching.into_iter().take(wanted.limit.into())),
+    let list = ClientList {
+        matching: count,
+        clients: Bounded::clipped(matching.into_iter().map(|(client, _)| client)),
         publish_waits: Bounded::clipped(
             waits.map(|(cause, time)| (Text::clipped(cause.name()), micros(*time))),
         ),
-    }
+    };
+    (list, ClientMeanWaits { mean_us })
 }
 
 fn has_text(names: &ClientNames, lower_case: &str) -> bool {
@@ -75,7 +87,9 @@ fn listed(client: &MeasuredClient) -> ListedClient {
         round_trip_us: client.rates.round_trip.map(micros),
         received: client.rates.received,
         sent: client.rates.sent,
-        waits_for: client.waits_for.map(|cause| Text::clipped(cause.name())),
+        waits_for: client
+            .waits_for
+            .map(|(cause, _)| Text::clipped(cause.name())),
     }
 }
 
@@ -91,6 +105,8 @@ mod tests {
 
     const CLIENTS: u32 = 10_000;
     const WAITING: u64 = 7;
+    /// Waits too, but for a shorter time.
+    const BUSY: u64 = 900;
 
     /// Clients with the longest names, of which each sends as many bytes as its number.
     fn list_of_a_fleet(filter: &str, waiting: bool) -> ClientList {
@@ -107,7 +123,9 @@ mod tests {
                 received: number,
                 ..ClientTraffic::default()
             },
-            waits_for: (number == WAITING).then_some(WaitCause::Quota),
+            waits_for: [WAITING, BUSY]
+                .contains(&number)
+                .then(|| (WaitCause::Quota, Duration::from_micros(1_000_000 / number))),
         };
         let measured = MeasuredClients {
             clients: (1..=CLIENTS.into()).map(client).collect(),
@@ -118,7 +136,7 @@ mod tests {
             waiting,
             limit: LISTED_CLIENTS_MAX + 1,
         };
-        select(&measured, &wanted)
+        select(&measured, &wanted).0
     }
 
     #[test]
@@ -138,9 +156,14 @@ mod tests {
 
     #[test]
     fn filters_find_a_quiet_client_of_a_fleet() {
-        for (filter, waiting) in [("tILL-7-", false), ("ann's/7.", false), ("", true)] {
+        for (filter, waiting, matching) in
+            [("tILL-7-", false, 1), ("ann's/7.", false, 1), ("", true, 2)]
+        {
             let list = list_of_a_fleet(filter, waiting);
-            assert_eq!((list.matching, list.clients[0].received), (1, WAITING));
+            assert_eq!(
+                (list.matching, list.clients[0].received),
+                (matching, WAITING)
+            );
         }
     }
 }

@@ -22,6 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_protocol::ClientMeanWaits;
 use quorate_protocol::{
     Access, AddedRequest, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller,
     GroupChangeKind, Op, OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
@@ -137,7 +139,8 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
     let lists_topics = page.is_some()
         || matches!(&wanted, DecodedRequest::Client(wanted) if matches!(**wanted, ClientRequest::ListTopics(..)));
     let before = lists_topics.then(|| session.service().topology());
-    let outcome = run(&session, request, &wanted).await;
+    let mean_waits = Mutex::default();
+    let outcome = run(&session, request, &wanted, &mean_waits).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
     if tagged.reply.code.is_ok() && session.knows_tagged_fields() {
@@ -148,6 +151,9 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
             && let AddedRequest::ListJobDetails(wanted, _) = &**added
         {
             groups::add_job_retries(&session, wanted, &mut tagged);
+        }
+        if let Some(waits) = mean_waits.into_inner() {
+            tagged.add(&waits);
         }
         if let Some(before) = before {
             topics::add_census(&session, &before, page, &mut tagged);
@@ -223,7 +229,12 @@ fn decode(
     Ok((session, wanted))
 }
 
-async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest) -> ReplyBody {
+async fn run(
+    session: &Arc<Session>,
+    request: &Request,
+    wanted: &DecodedRequest,
+    mean_waits: &Mutex<Option<ClientMeanWaits>>,
+) -> ReplyBody {
     let service = session.service();
     let (spec, resource) = wanted.row();
     let topology = service.topology();
@@ -233,6 +244,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
         session,
         number: request.correlation,
         action: change.as_ref(),
+        mean_waits,
         metadata: match &change {
             Some(change) => service.metadata().noting(HistoryEntry {
                 time_us: session.now_micros(),
@@ -370,7 +382,7 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
             rpc.reply(&quotas::change_of_topics(at, r).await?)
         }
         AddedRequest::ListTopicPage(r, rpc) => rpc.reply(&topics::list(at.session, Some(r)).await),
-        AddedRequest::ListClients(r, rpc) => rpc.reply(&clients::list(at.session, r).await),
+        AddedRequest::ListClients(r, rpc) => rpc.reply(&clients::list(at, r).await),
         AddedRequest::MarkCopies(r, rpc) => rpc.reply(&at.metadata.mark_copies(r).await?),
         AddedRequest::ListProducerNames(r, rpc) => rpc.reply(&at.metadata.producer_names(r)?),
         AddedRequest::DeleteProducerNames(r, rpc) => {

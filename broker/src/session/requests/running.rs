@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use quorate_protocol::ClientMeanWaits;
 use quorate_protocol::ErrorCode;
 
 use crate::audit::AuditedAction;
@@ -19,6 +21,8 @@ pub(super) struct Running<'a> {
     pub(super) metadata: Metadata,
     /// `None` if the request is not audited, as a dry run.
     pub(super) action: Option<&'a AuditedAction>,
+    /// A tagged field of the reply that comes from the same measurement as its body.
+    pub(super) mean_waits: &'a Mutex<Option<ClientMeanWaits>>,
 }
 
 impl Running<'_> {

@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     /// Only connections with this text in their principal, client id, version or address
     #[arg(value_name = "TEXT")]
     filter: Option<String>,
-    /// Only connections that wait
+    /// Only connections with unusual waits, the longest first
     #[arg(long)]
     waiting: bool,
     /// The most connections to list, up to 1000. Those with the most traffic come first
@@ -88,16 +88,19 @@ fn print(report: &ClientReport, output: &Output) -> Result<(), Failure> {
     let shown = report.clients.len() as u64;
     if report.matching > shown {
         output.note(format_args!(
-            "The list has {shown} of {} matching connections, the busiest first. Narrow the search, or raise --limit",
+            "The list has {shown} of {} matching connections. Narrow the search, or raise --limit",
             report.matching
         ));
     }
     Ok(())
 }
 
-fn row((broker, client): &(BrokerId, ListedClient)) -> Vec<String> {
+fn row((broker, client, mean_wait_us): &(BrokerId, ListedClient, Option<u64>)) -> Vec<String> {
     let millis = |micros| format!("{:.1}ms", Duration::from_micros(micros).as_secs_f64() * 1e3);
-    let waits_for = client.waits_for.as_ref().map(ToString::to_string);
+    let waits_for = client.waits_for.as_ref().map(|cause| match mean_wait_us {
+        Some(micros) => format!("{cause} {}ms", micros.div_ceil(1_000)),
+        None => cause.to_string(),
+    });
 
     let cells = [
         client.principal.to_string(),

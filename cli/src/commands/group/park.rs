@@ -167,7 +167,7 @@ fn preview(arguments: &Arguments, found: &FailingJobs, output: &Output) -> Resul
     output.line(format_args!(
         "group {} has {} with at least {}",
         arguments.name,
-        encoding::counted(found.records.len(), "message"),
+        encoding::counted(found.records.len() + found.running, "message"),
         encoding::counted(arguments.attempts, "failed attempt"),
     ))?;
 
@@ -180,7 +180,7 @@ fn preview(arguments: &Arguments, found: &FailingJobs, output: &Output) -> Resul
     }
     if found.running > 0 {
         output.line(format_args!(
-            "left alone because they are running: {} more; repeat this command if they fail again",
+            "left alone because they are running: {} of them; repeat this command if they fail again",
             found.running
         ))?;
     }

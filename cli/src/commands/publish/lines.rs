@@ -101,7 +101,7 @@ impl Lines {
         self.position
     }
 
-    /// Takes the Windows text artifacts found since the last call; none if the input is converted.
+    /// Takes the Windows text artifacts found since the last call, except for converted ones.
     pub(crate) fn take_artifacts(&mut self) -> Vec<WindowsArtifact> {
         mem::take(&mut self.artifacts)
     }
@@ -119,6 +119,9 @@ impl Lines {
         }
         let is_first = self.position == 0;
         let mut line = self.read_line().await?;
+        if is_first && has_only_carriage_returns(&line) {
+            self.artifacts.push(WindowsArtifact::OnlyCarriageReturns);
+        }
         if !self.converts {
             self.find_artifacts(&line, is_first);
         } else if is_first {
@@ -171,6 +174,12 @@ impl Lines {
             self.artifacts.push(WindowsArtifact::CarriageReturn);
         }
     }
+}
+
+/// Text has no zero bytes, unlike most binary data.
+fn has_only_carriage_returns(first_line: &[u8]) -> bool {
+    let before_end = first_line.split_last().map_or(first_line, |(_, rest)| rest);
+    !first_line.ends_with(b"\n") && before_end.contains(&b'\r') && !first_line.contains(&0)
 }
 
 fn invalid() -> io::Error {
@@ -232,6 +241,19 @@ mod tests {
             (found.concat().len(), artifacts),
             (text.len() - 1, vec![WindowsArtifact::Utf16])
         );
+    }
+
+    #[tokio::test]
+    async fn lines_that_end_with_a_carriage_return_alone_are_reported() {
+        for converts in [false, true] {
+            let (found, artifacts) = all(b"one\rtwo\r", converts).await;
+            assert_eq!(found, [b"one\rtwo\r"]);
+            assert_eq!(artifacts, [WindowsArtifact::OnlyCarriageReturns]);
+
+            for text in [&b"one\r"[..], b"a\rb\nc\rd", b"\0\r\x01"] {
+                assert_eq!(all(text, converts).await.1, []);
+            }
+        }
     }
 
     #[tokio::test]

@@ -153,10 +153,7 @@ impl Pipeline {
 
     pub(super) fn remark_on_artifacts(&mut self, output: &Output) {
         for artifact in self.source.take_artifacts() {
-            output.remark(
-                &artifact.to_string(),
-                "add --windows-text to convert the text",
-            );
+            output.remark(&artifact.to_string(), artifact.help());
         }
     }
 

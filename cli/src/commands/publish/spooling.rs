@@ -150,10 +150,7 @@ async fn read_all<'a>(
         check_times(spool, &draft)?;
         pipeline.source.update_progress(&progress, index);
         for artifact in pipeline.source.take_artifacts() {
-            output.remark(
-                &artifact.to_string(),
-                "add --windows-text to convert the text",
-            );
+            output.remark(&artifact.to_string(), artifact.help());
         }
         if let Some(rate) = pipeline.rate {
             tokio::time::sleep_until(start + rate.due(index)).await;

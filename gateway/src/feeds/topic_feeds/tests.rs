@@ -71,7 +71,7 @@ impl StalledFeed {
             ring.push(0, offset, offset + 1, RingContent::Event(Box::default()));
         }
 
-        let feed = Arc::new(TopicFeed::new("orders".into(), self.topic, ring));
+        let feed = Arc::new(TopicFeed::new("orders".into(), self.topic, false, ring));
         self.feeds
             .feeds_by_topic
             .lock()

@@ -18,11 +18,11 @@ use crate::routes::tests::schemas::Schemas;
 
 const REQUESTS: [&str; 9] = [
     "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw? \
-     resume:object?",
+     resume:object? after? background?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
     "type=join request_id? group topics from? max? one_per_partition? raw? name? resume:array? create? \
-     handle_timeout_ms?",
+     handle_timeout_ms? requeue_later?",
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend? extend_except? requeue?",
     "type=ping request_id?",
@@ -31,11 +31,11 @@ const REQUESTS: [&str; 9] = [
 ];
 
 const MESSAGES: [&str; 12] = [
-    "type=ack request_id? topic status=ok client_id resume? ts",
+    "type=ack request_id? topic status=ok client_id resume? position? ts",
     "type=ack request_id? topic status=ok id partition offset term level duplicate ts",
     "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone?",
     "type=error request_id? error qrt retryable outcome topic? client_id? resume? group? ts",
-    "type=info msg=caught_up|topic_deleted|draining topic client_id ts",
+    "type=info msg=caught_up|topic_deleted|draining topic client_id position? ts",
     "type=info msg=gap topic client_id partition from to reason ts",
     "type=ack request_id? group? status=ok inherited? warnings? lease_ms? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \

@@ -35,8 +35,8 @@ pub(super) struct Reader {
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Event {
-    name: String,
-    id: String,
+    pub(super) name: String,
+    pub(super) id: String,
     pub(super) data: Value,
 }
 

@@ -189,3 +189,26 @@ async fn stopped_member_gives_back_records_and_gets_no_more() {
     let settled = stopping.answer(json!({"type":"settle","ack":[running]}));
     assert_eq!(settled.await["type"], "ack");
 }
+
+#[quorate_tests::test]
+async fn failed_record_takes_the_later_ones_back() {
+    let (server, _admin) = orders().await;
+    let mut socket = Socket::admin(&server).await;
+    let join = json!({"type":"join","group":"billing","topics":["orders"],"requeue_later":true});
+    assert_eq!(socket.answer(join).await["type"], "ack");
+    let (_, _, first) = event(&mut socket).await;
+    let (_, _, second) = event(&mut socket).await;
+    let (_, _, third) = event(&mut socket).await;
+
+    let nack = json!({"type":"settle","nack":[{"receipt":second,"delay_ms":0}]});
+    assert_eq!(socket.answer(nack).await["type"], "ack");
+
+    for expected in [(1, 2), (2, 1)] {
+        let (offset, attempt, _) = event(&mut socket).await;
+        assert_eq!((offset, attempt), expected);
+    }
+    for (receipt, reply) in [(third, "error"), (first, "ack")] {
+        let ack = json!({"type":"settle","ack":[receipt]});
+        assert_eq!(socket.answer(ack).await["type"], reply);
+    }
+}

@@ -8,6 +8,7 @@ mod leader;
 mod leases;
 mod order;
 mod quota;
+mod removed;
 mod slow_subscriber;
 pub(crate) mod socket;
 mod subscribe;

@@ -34,6 +34,7 @@ async fn published_message_reaches_subscriber() {
         members(&ack),
         [
             "client_id",
+            "position",
             "request_id",
             "resume",
             "status",
@@ -361,4 +362,49 @@ async fn text_bytes_tombstones_and_json_pass_a_websocket() {
             assert_eq!(event.get("headers").is_some(), has_header, "{event}");
         }
     }
+}
+
+#[quorate_tests::test]
+async fn position_resumes_only_its_own_topic() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let mut socket = Socket::admin(&server).await;
+    for topic in ["orders", "other"] {
+        admin.put(&format!("/v1/topics/{topic}"), "{}").await;
+    }
+    let subscribe = json!({"type":"subscribe","topic":"orders","client_id":"a"});
+    let position = Socket::admin(&server).await.answer(subscribe).await["position"].take();
+    let records = r#"{"records":[{"value":1}]}"#;
+    admin.post("/v1/topics/orders/records", records).await;
+
+    let foreign = json!({"type":"subscribe","topic":"other","client_id":"a","after":position});
+    let refusal = socket.answer(foreign).await;
+    assert!(refusal.to_string().contains("another topic"), "{refusal}");
+
+    let resumed = json!({"after":position,"background":true});
+    socket.subscribe("orders", "a", resumed).await;
+    assert_eq!(socket.next().await["offset"], 0);
+    let expected = position.as_str().unwrap().replace(",0:0", ",0:1");
+    assert_eq!(socket.next().await["position"], expected);
+}
+
+#[quorate_tests::test]
+async fn subscription_in_the_background_delays_no_request_and_can_be_cancelled() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/orders", "{}").await;
+    let mut socket = Socket::admin(&server).await;
+    server.broker.drain(quorate_tests::PATIENCE).await;
+
+    let subscribe = json!({"type":"subscribe","topic":"orders","client_id":"a","background":true,"request_id":1});
+    socket.ask(subscribe).await;
+    assert_eq!(socket.answer(json!({"type":"ping"})).await["type"], "pong");
+
+    let unsubscribe = json!({"type":"unsubscribe","topic":"orders","client_id":"a"});
+    let cancelled = socket.answer(unsubscribe).await;
+    assert_eq!(
+        (&cancelled["type"], &cancelled["request_id"]),
+        (&json!("error"), &json!(1))
+    );
+    assert_eq!(socket.next().await["type"], "ack");
 }
