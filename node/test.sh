@@ -55,10 +55,10 @@ if [ -n "$other_tree" ]; then
   compiled=$work/other/build
 fi
 
-# The tests run an example of this page.
+# The tests run the examples of this page, and the recipes.
 page=${other_tree:-..}/docs/clients/node.md
 
-cp "$compiled"/*.js "$page" "$work"
+cp "$compiled"/*.js "$page" ../docs/guides/recipes.md "$work"
 cd "$work"
 echo '{"type":"module"}' >package.json
 npm install --silent --offline ./quorate-*.tgz
@@ -82,7 +82,9 @@ if [ -n "$browser" ]; then
   warnings=$("$modules/.bin/vite" build bundled --base ./ --logLevel warn 2>&1) || warnings+=' (failed)'
   [ -z "$warnings" ] || { echo "test.sh: Vite says: $warnings" >&2; exit 1; }
 
+  ln -s "$modules"/{react,react-dom,vite} node_modules
   run_tests node browser.test.js
+  [ ! -f pages.test.js ] || run_tests node pages.test.js
   exit
 fi
 
@@ -91,6 +93,7 @@ for node in "${@:-node}"; do
   "$node" --input-type=commonjs -e 'require("quorate").Client.name'
   "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate").Client.name'
   run_tests "$node" client.test.js
+  [ ! -f groups.test.js ] || run_tests "$node" groups.test.js
 
   # Only these tests have the optional dependency.
   ln -s "$modules/@opentelemetry" node_modules/@opentelemetry

@@ -1,3 +1,4 @@
+import { Feeds } from './feeds.js';
 import { type ClientOptions, Gateways } from './gateways.js';
 import type { Message } from './message.js';
 import { OpenCalls } from './open-calls.js';
@@ -12,6 +13,7 @@ export class Client {
   readonly #gateways: Gateways;
   readonly #publisher: Publisher;
   readonly #calls: OpenCalls;
+  readonly #feeds = new Feeds();
 
   constructor(options: OrNull<ClientOptions>) {
     this.#gateways = new Gateways(options);
@@ -42,6 +44,6 @@ export class Client {
 
   /** The records of a topic, each once and in the order of its partition. */
   subscribe(topic: string, options?: OrNull<SubscribeOptions>): AsyncGenerator<SubscribedRecord, void> {
-    return subscribe(this.#gateways, topic, options);
+    return subscribe(this.#gateways, this.#feeds, topic, options);
   }
 }

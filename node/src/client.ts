@@ -1,7 +1,9 @@
+import { describeGroup, type FinishedJob, finishJob, type GroupDescription, type GroupPosition, type GroupReset, type JobPlace, remove, resetGroup, type ResetOptions } from './administration.js';
+import { Feeds } from './feeds.js';
 import { type ClientOptions, Gateways } from './gateways.js';
-import { run, type RunOptions } from './group.js';
+import { type BatchOptions, run, runBatches, type RunOptions } from './group.js';
 import { HandlerStarts } from './handler-starts.js';
-import type { Handler, RunningJob } from './job.js';
+import type { BatchJob, Handler, RunningJob } from './job.js';
 import { get } from './keys.js';
 import type { Message } from './message.js';
 import { OpenCalls } from './open-calls.js';
@@ -17,6 +19,7 @@ export class Client {
   readonly #gateways: Gateways;
   readonly #publisher: Publisher;
   readonly #calls: OpenCalls;
+  readonly #feeds = new Feeds();
   readonly #starts = new HandlerStarts(() => this.#calls.ended());
 
   constructor(options?: OrNull<ClientOptions>) {
@@ -68,7 +71,7 @@ export class Client {
    * without missing or repeating a record. An abort throws the reason of the signal.
    */
   subscribe(topic: string, options?: OrNull<SubscribeOptions>): AsyncGenerator<SubscribedRecord, void> {
-    return subscribe(this.#gateways, topic, options);
+    return subscribe(this.#gateways, this.#feeds, topic, options);
   }
 
   /**
@@ -80,6 +83,36 @@ export class Client {
    */
   run(group: string, topics: string[], handler: Handler<RunningJob>, options?: OrNull<RunOptions>): Promise<void> {
     return run(this.#gateways, { group, topics, handler, starts: this.#starts }, options);
+  }
+
+  /**
+   * Like `run`, but calls `handler` with several jobs, one batch at a time. A handler that returns
+   * acknowledges the jobs for which it has not called `fail`, and one that throws fails all.
+   *
+   * @throws {QuorateError} As `run` does.
+   */
+  runBatches(group: string, topics: string[], handler: Handler<BatchJob[]>, options?: OrNull<BatchOptions>): Promise<void> {
+    return runBatches(this.#gateways, { group, topics, handler, starts: this.#starts }, options);
+  }
+
+  /** The settings, members and positions of a group. */
+  async describeGroup(group: string, options?: OrNull<CallOptions>): Promise<GroupDescription> {
+    return describeGroup(this.#gateways, group, this.#signalOf(options));
+  }
+
+  /** Moves a group to another position, and gives up its unfinished work before that. */
+  async resetGroup(group: string, to: GroupPosition, options?: OrNull<ResetOptions>): Promise<GroupReset> {
+    return resetGroup(this.#gateways, group, to, options);
+  }
+
+  /** Deletes a group and its positions, and stops its members. */
+  async deleteGroup(group: string, options?: OrNull<CallOptions>): Promise<void> {
+    return remove(this.#gateways, 'group', group, this.#signalOf(options));
+  }
+
+  /** Marks an unfinished job as done, so that the group does not deliver it. Throws if it is done. */
+  async finishJob(group: string, job: JobPlace, options?: OrNull<CallOptions>): Promise<FinishedJob> {
+    return finishJob(this.#gateways, group, job, this.#signalOf(options));
   }
 
   /** The newest message of a key in a compacted topic. Null if it has none, or is deleted. */
@@ -95,6 +128,11 @@ export class Client {
   /** The settings and partitions of a topic. */
   async describeTopic(topic: string, options?: OrNull<CallOptions>): Promise<TopicDescription> {
     return describeTopic(this.#gateways, topic, this.#signalOf(options));
+  }
+
+  /** Deletes a topic with all its records. */
+  async deleteTopic(topic: string, options?: OrNull<CallOptions>): Promise<void> {
+    return remove(this.#gateways, 'topic', topic, this.#signalOf(options));
   }
 
   /** Throws unless a gateway accepts the credentials and a broker answers. Needs no permission. */

@@ -32,6 +32,9 @@ export class QuorateError extends Error {
 /** Repeating the request at this gateway does not help, but another gateway may serve it. */
 export class UnusableGateway extends QuorateError {}
 
+/** The client has ended a connection itself, which says nothing about the gateway. */
+export class Interruption extends QuorateError {}
+
 /** A gateway has answered with an error, or a proxy has refused the size of a request. */
 export class Refusal extends QuorateError {
   constructor(

@@ -1,10 +1,10 @@
 import { onAbort, untilAbort } from './aborts.js';
 import { type CredentialOptions, Credentials } from './credentials.js';
-import { Failures, fromConnection, QuorateError, Refusal, textOf, UnusableGateway } from './errors.js';
+import { Failures, fromConnection, Interruption, QuorateError, Refusal, textOf, UnusableGateway } from './errors.js';
 import { Connections, type Reply } from './http.js';
 import { LoopTimer } from './loop-timer.js';
 import { checkOptions, type OrNull, type Place } from './options.js';
-import { allowListeners, defaultGateways, emitWarning, NO_GATEWAY, printWarning, setRealTimeout } from './platform.js';
+import { allowListeners, defaultGateways, emitWarning, NO_GATEWAY, PLAIN_HTTP_HOSTS, printWarning, setRealTimeout } from './platform.js';
 import { readJson, type Request } from './requests.js';
 import { expiryOf } from './tokens.js';
 import { Turns } from './turns.js';
@@ -40,7 +40,8 @@ export interface Call {
 }
 
 export type Send = (request: Request) => Promise<Reply>;
-type Attempt<T> = (send: Send, gateway: string, token: string | undefined) => Promise<T>;
+/** `limit.signal` is aborted if the attempt takes too long. `limit.timeoutMs` is that of the client. */
+export type Attempt<T> = (send: Send, gateway: string, token: string | undefined, limit: { signal: AbortSignal; timeoutMs: number }) => Promise<T>;
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 2_000;
@@ -158,7 +159,7 @@ export class Gateways {
     signal?.throwIfAborted();
     const error = fromConnection(cause, 'not_applied');
     // The end of a token is routine. The next connection shows whether there is another one.
-    if (!this.#mayRenew(error)) {
+    if (!this.#mayRenew(error) && !(error instanceof Interruption)) {
       const message = `${what}: ${url}: ${error.message}`;
       if (!error.retryable) throw new QuorateError(message, { code: error.code, cause: error });
       this.warn(`${message}; will connect again`, error);
@@ -200,7 +201,7 @@ export class Gateways {
           request.onProgress?.();
         };
         return this.#connections.send(url, { ...request, onProgress, headers: { ...request.headers, ...authorization } }, limit.signal);
-      }, url, token);
+      }, url, token, { signal: limit.signal, timeoutMs: this.timeoutMs });
       return { result };
     } catch (cause) {
       signal?.throwIfAborted();
@@ -223,7 +224,8 @@ export class Gateways {
 function baseOf(text: string): string {
   const url = URL.canParse(text) ? new URL(text) : undefined;
   // The text is left out of the error, because it may have a secret.
-  if (url?.protocol !== 'https:' || url.href !== url.origin + url.pathname) {
+  const isLocal = url?.protocol === 'http:' && PLAIN_HTTP_HOSTS.includes(url.hostname);
+  if (!url || (url.protocol !== 'https:' && !isLocal) || url.href !== url.origin + url.pathname) {
     throw new TypeError('a gateway must have the form https://HOST:PORT or https://HOST:PORT/PATH, without a user or query');
   }
   return url.href.replace(/\/+$/, '');

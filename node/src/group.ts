@@ -4,8 +4,11 @@ import { debuglog } from 'node:util';
 import { QuorateError, UnusableGateway } from './errors.js';
 import type { Call, Gateways, Send } from './gateways.js';
 import { checkHandler } from './handler.js';
+import type { HandlerStarts } from './handler-starts.js';
+import type { BatchJob, Handler, RunningJob } from './job.js';
 import { type Confirmation, type Connection, fromRefusal, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
 import { check, type OrNull, pathOf, STRINGS, wholeMs, withoutNulls } from './options.js';
+import { lacksField } from './socket-messages.js';
 import { WebSocket } from './websocket.js';
 
 /** The settings that all members of a group share. A duration may have a unit, such as `5s`. */
@@ -47,25 +50,62 @@ export interface RunOptions {
   signal?: AbortSignal;
 }
 
+export interface BatchOptions extends Omit<RunOptions, 'parallel'> {
+  /** The most jobs in a batch, from 1 to 1,000. Default: 100. */
+  max?: number;
+  /** How long a job may wait for its batch to become full. At most 10 minutes. Default: 0. */
+  waitMs?: number;
+}
+
+interface Program<Given> {
+  group: string;
+  topics: string[];
+  handler: Handler<Given>;
+  starts: HandlerStarts;
+}
+
 /** The gateway's limit of unanswered records. */
-const PARALLEL_MAX = 1_000;
+const SLOTS_MAX = 1_000;
+const WAIT_MAX_MS = 600_000;
+const NO_BATCHES = 'this gateway is older than version 0.9, so a batch has only one record of each partition; upgrade the brokers';
 const UNKNOWN_GROUP = 'QRT-0410';
 const NO_TIME_LIMIT = '`handle_timeout_ms` needs a gateway of version 0.7 or newer; upgrade this broker';
 
-export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOptions>): Promise<void> {
-  const { parallel = 1, name = `${hostname()}:${process.pid}`, settings: given, onConnect, signal } = gateways.options<RunOptions>('run', options);
+export async function run(gateways: Gateways, program: Program<RunningJob>, given?: OrNull<RunOptions>): Promise<void> {
+  const { parallel = 1, ...options } = gateways.options<RunOptions>('run', given);
+  checkSlots('parallel', parallel);
+  checkHandler(program.handler);
+
+  const attempt: Work['attempt'] = async (attempts, [job]) => [await attempts.ofJob(program.handler, job)];
+  return consume(gateways, program.topics, { ...program, attempt, slots: parallel }, options);
+}
+
+export async function runBatches(gateways: Gateways, program: Program<BatchJob[]>, given?: OrNull<BatchOptions>): Promise<void> {
+  const { max = 100, waitMs = 0, ...options } = gateways.options<BatchOptions>('runBatches', given);
+  checkSlots('max', max);
+  if (!(waitMs >= 0 && waitMs <= WAIT_MAX_MS)) throw new RangeError(`waitMs is ${waitMs}; it must be from 0 to ${WAIT_MAX_MS}`);
+  checkHandler(program.handler);
+
+  const attempt: Work['attempt'] = (attempts, jobs) => attempts.ofBatch(program.handler, jobs);
+  return consume(gateways, program.topics, { ...program, attempt, slots: max, batchWaitMs: waitMs }, options);
+}
+
+function checkSlots(name: string, slots: number): void {
+  if (Number.isInteger(slots) && slots >= 1 && slots <= SLOTS_MAX) return;
+  throw new RangeError(`${name} is ${slots}; it must be a whole number from 1 to ${SLOTS_MAX}`);
+}
+
+async function consume(gateways: Gateways, topics: string[], work: Work, options: Omit<RunOptions, 'parallel'>): Promise<void> {
+  const { name = `${hostname()}:${process.pid}`, settings: given, onConnect, signal } = options;
   const { handle_timeout_ms: limit, ...shared } = given ?? {};
   const limitMs = wholeMs('handle_timeout_ms', limit ?? 0);
   const settings = withoutNulls(shared);
-  const { group, topics } = work;
+  const { group, slots } = work;
+  const hasBatches = work.batchWaitMs !== undefined;
   const path = pathOf('group', group);
   check('the topics', topics, STRINGS);
-  if (!Number.isInteger(parallel) || parallel < 1 || parallel > PARALLEL_MAX) {
-    throw new RangeError(`parallel is ${parallel}; it must be a whole number from 1 to ${PARALLEL_MAX}`);
-  }
-  checkHandler(work.handler);
 
-  const member = new Member(gateways, work, { parallel, limitMs }, signal);
+  const member = new Member(gateways, work, limitMs, signal);
   const call: Call = { what: `consuming as group ${group}`, signal: member.finished };
   try {
     if (Object.keys(settings).length > 0) {
@@ -75,7 +115,7 @@ export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOp
 
     for (;;) {
       const worker = { name, resume: member.receipts, handle_timeout_ms: limitMs || undefined };
-      const connection = await join(gateways, call, { group, topics, max: parallel }, worker);
+      const connection = await join(gateways, call, { group, topics, max: slots }, worker, hasBatches);
       const { reply, gateway } = connection;
       if (reply.lease_ms === undefined && member.receipts.length > 0) {
         // This gateway is too old to continue the jobs.
@@ -86,6 +126,7 @@ export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOp
 
       try {
         if (!call.endless) reportJoin(gateways, group, reply);
+        if (hasBatches && reply.lease_ms === undefined && !connection.requeuesLater) gateways.warnOnce(`group ${group}: ${NO_BATCHES}`);
         onConnect?.(gateway);
       } catch (error) {
         await leave(connection);
@@ -113,6 +154,7 @@ function join(
   call: Call,
   wanted: { group: string; topics: string[]; max: number },
   worker: { name: string; resume: string[]; handle_timeout_ms: number | undefined },
+  hasBatches: boolean,
 ): Promise<Connection> {
   return gateways.retry(call, async (send, gateway, token) => {
     const socket = await WebSocket.open(send);
@@ -124,15 +166,21 @@ function join(
     };
 
     // A join must not create a group that was deleted meanwhile, and start over.
-    let reply = await ask({ ...worker, create: !call.endless });
-    const resumes = !(reply?.type === 'error' && reply.error.message.startsWith('unknown field `name`'));
+    const fields = { ...worker, create: !call.endless };
+    let reply = await ask(hasBatches ? { ...fields, one_per_partition: false, requeue_later: true } : fields);
+    const knowsBatches = hasBatches && !lacksField(reply, 'requeue_later');
+    if (hasBatches && !knowsBatches) reply = await ask(fields);
+    const resumes = !lacksField(reply, 'name');
     try {
       if (!resumes) {
         if (worker.handle_timeout_ms) throw new UnusableGateway(NO_TIME_LIMIT, { code: 'EPROTO' });
         if (call.endless) await checkExists(send, wanted.group);
         reply = await ask({});
       }
-      if (reply?.type === 'ack') return { socket, messages, reply, resumes, gateway, token };
+      if (reply?.type === 'ack') {
+        const requeuesLater = knowsBatches && resumes && reply.lease_ms === undefined;
+        return { socket, messages, reply, resumes, requeuesLater, gateway, token };
+      }
       throw reply?.type === 'error' ? fromRefusal(reply) : new Error('the gateway has not confirmed the join');
     } catch (error) {
       await messages.return();

@@ -4,7 +4,7 @@ import { ChildProcess } from 'node:child_process';
 import { Stream } from 'node:stream';
 import { types } from 'node:util';
 import { Worker } from 'node:worker_threads';
-import { type Handler, Reject, Retry, type RunningJob } from './job.js';
+import { type Handler, Reject, Retry } from './job.js';
 
 const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
 const ADVICE = 'make it an async function that awaits the end of its work';
@@ -20,7 +20,7 @@ const SMALL_COLLECTION_MAX = 1_000;
 const states = new WeakSet<object>();
 
 /** Refuses a handler whose body would not run. */
-export function checkHandler(handler: Handler<RunningJob>): void {
+export function checkHandler(handler: Handler<never>): void {
   if (typeof handler !== 'function') throw new TypeError('the handler must be a function');
   if (types.isGeneratorFunction(handler)) throw new TypeError(GENERATOR);
 }
@@ -29,7 +29,7 @@ export function checkHandler(handler: Handler<RunningJob>): void {
  * Waits for the handler and for a collection of promises that it returns, and throws their failure.
  * Returns an error if the handler has returned work that cannot be awaited.
  */
-export async function callHandler(handler: Handler<RunningJob>, job: RunningJob): Promise<TypeError | undefined> {
+export async function callHandler<Given>(handler: Handler<Given>, job: Given): Promise<TypeError | undefined> {
   const returned = handler(job);
   const parts = partsOf(await returned);
   const hasPromises = parts.some(isThenable);

@@ -4,6 +4,7 @@
 import { onAbort } from './aborts.js';
 import type { Credentials } from './credentials.js';
 import { fromConnection } from './errors.js';
+import { pageSignal } from './page.js';
 import { errorOf, type ReplyBody, type Request } from './requests.js';
 
 export { chunks } from './requests.js';
@@ -51,6 +52,7 @@ export class Connections {
   async send(url: string, { method, path, headers, body, isStream, onProgress }: Request, signal: AbortSignal): Promise<Reply> {
     const connection = new AbortController();
     follow(signal, connection);
+    if (isStream) follow(pageSignal(), connection);
 
     const options: RequestInit = {
       method,
@@ -64,7 +66,9 @@ export class Connections {
       signal: connection.signal,
     };
     const response = await fetch(url + path, options).catch((cause: unknown) => {
-      throw fromConnection(reasonOf(signal, NO_REPLY, cause), method === 'GET' ? 'not_applied' : 'unknown');
+      const reason = reasonOf(connection.signal, NO_REPLY, cause);
+      connection.abort();
+      throw fromConnection(reason, method === 'GET' ? 'not_applied' : 'unknown');
     });
 
     const reply = new Reply(response, connection, response.ok ? onProgress : undefined);
@@ -80,7 +84,7 @@ export function endOnAbort(signal: AbortSignal, reply: Reply): void {
 function follow(signal: AbortSignal, connection: AbortController): void {
   const abort = (): void => connection.abort(signal.reason);
   if (signal.aborted) abort();
-  else onAbort(connection.signal, onAbort(signal, abort));
+  else if (!connection.signal.aborted) onAbort(connection.signal, onAbort(signal, abort));
 }
 
 function reasonOf(signal: AbortSignal, message: string, cause: unknown): unknown {

@@ -1,8 +1,9 @@
+export type { FinishedJob, GroupDescription, GroupPosition, GroupReset, JobPlace, ResetOptions } from './administration.js';
 export { Client } from './client.js';
 export { QuorateError, type Outcome } from './errors.js';
 export type { ClientOptions } from './gateways.js';
-export type { GroupSettings, MemberSettings, RunOptions } from './group.js';
-export { Reject, Retry, type Handler, type Job, type RunningJob } from './job.js';
+export type { BatchOptions, GroupSettings, MemberSettings, RunOptions } from './group.js';
+export { Reject, Retry, type BatchJob, type Handler, type Job, type RunningJob } from './job.js';
 export { messageId, type Message } from './message.js';
 export { PublishError, type AtomicOptions, type PublishOptions } from './publish.js';
 export type { Bytes, RecordHeaders, StoredRecord } from './records.js';

@@ -33,6 +33,15 @@ export interface RunningJob extends Job {
   readonly extend: () => Promise<boolean>;
 }
 
+/** What `runBatches` passes to its handler, in an array. */
+export interface BatchJob extends RunningJob {
+  /**
+   * Fails this job when the handler ends, as if a handler of `run` had thrown the error. In
+   * partition order, the later jobs of its partition then come again too, unless it is a `Reject`.
+   */
+  readonly fail: (error: unknown) => void;
+}
+
 export type Handler<Given = Job> = (job: Given) => unknown;
 
 /** Thrown by a handler: parks the job, or makes it a dead letter, without further attempts. */

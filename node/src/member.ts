@@ -1,39 +1,29 @@
 import { onAbort } from './aborts.js';
-import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway, withCauses } from './errors.js';
+import { type Answer, Attempts, type Delivery, placeOf, type TakenJob } from './attempts.js';
+import { QuorateError, textOf, UnusableGateway } from './errors.js';
 import { onExit } from './exits.js';
 import type { Gateways } from './gateways.js';
-import { callHandler } from './handler.js';
 import type { HandlerStarts } from './handler-starts.js';
-import { type Handler, Reject, Retry, type RunningJob } from './job.js';
-import { messageId } from './message.js';
-import { check, LIKELY_DELAY_MAX_MS, UINT32, UNLIKELY_DELAY } from './options.js';
-import { StoredRecord, type WireRecord } from './records.js';
-import { type AttemptSpan, telemetry } from './telemetry.js';
+import { type ErrorMessage, errorOfMessage, lacksField } from './socket-messages.js';
+import { goesBack, inPartitionOrder, WaitingJobs } from './waiting-jobs.js';
 import type { WebSocket } from './websocket.js';
 
 export interface Work {
   group: string;
-  topics: string[];
-  handler: Handler<RunningJob>;
   starts: HandlerStarts;
+  /** Calls the handler for one job, or for a batch. */
+  attempt(attempts: Attempts, jobs: [TakenJob, ...TakenJob[]]): Promise<Answer[]>;
+  /** The jobs that may run at a time. */
+  slots: number;
+  /** Set if the jobs run in batches: how long one may wait for further jobs. */
+  batchWaitMs?: number;
 }
 
-type Delivery = Omit<WireRecord, 'id' | 'timestamp'> & {
-  type: 'event';
-  ts: string;
-  message: { id: string | null; payload?: string | null; payload_base64?: string };
-  attempt: number;
-  derived_id: string;
-  result_id?: string;
-  id_seed?: string;
-  receipt: string;
-};
-type Refusal = { type: 'error'; error: { code: string; message: string }; qrt: string; retryable: boolean; outcome: Outcome };
 type Inherited = { name: string; value: string; ignored_because?: string };
 export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number };
 type Notice = { type: 'info'; msg: 'gap' | 'draining'; topic: string; partition: number; from: number; to: number; reason: string };
 type Loss = { type: 'info'; msg: 'lost'; receipt: string };
-export type SocketMessage = (Delivery | Refusal | Confirmation | Notice | Loss) & { request_id?: string };
+export type SocketMessage = (Delivery | ErrorMessage | Confirmation | Notice | Loss) & { request_id?: string };
 
 /** A WebSocket on which the gateway has confirmed the join. */
 export interface Connection {
@@ -42,13 +32,15 @@ export interface Connection {
   reply: Confirmation;
   /** Whether the gateway has accepted `resume`, as it does from version 0.7 on. */
   resumes: boolean;
+  /** Whether a record that goes back takes the later ones of its partition with it. */
+  requeuesLater: boolean;
   gateway: string;
   /** The token that has opened it. */
   token: string | undefined;
 }
 
-/** Keeps an answer far below the gateway's limit for a message, which would end the connection. */
-const REASON_BYTES_MAX = 1_000;
+/** With more, a member could have more jobs than a gateway resumes. */
+const UNCONFIRMED_MAX = 2_000;
 /** The wait before an answer is repeated that the gateway's limit of requests has refused. */
 const THROTTLED_PAUSE_MS = 200;
 /** How often a member looks for a new token. */
@@ -66,24 +58,27 @@ const ARRIVAL_CHECKS_PER_LIMIT = 4;
 
 /** The handlers and answers of one `run`. Those of jobs with leases outlive a connection. */
 export class Member {
-  /** Set if the handler cannot work. The member stops as after an abort. */
-  mistake: Error | undefined;
   /** The answers for which the stopping member has got a refusal, or no reply. */
   lostAtStop = 0;
-  /** A gateway before version 0.7 sends more than `parallel` jobs if it has withdrawn some. */
-  readonly #waiting: Delivery[] = [];
+  /** The next batch. For `run`: what a gateway before version 0.7 sends beyond the slots. */
+  readonly #waiting = new WaitingJobs();
+  #batchTimer: NodeJS.Timeout | undefined;
+  #isBatchStarting = false;
+  readonly #attempts: Attempts;
   /** By their receipts. */
-  readonly #running = new Map<string, { handled: Promise<void>; lost: AbortController; place: string }>();
+  readonly #running = new Map<string, TakenJob & { handled: Promise<void> }>();
   /** Those of them whose handlers have not started. */
   readonly #unstarted = new Set<string>();
   #unstartedExtendedAt = -Infinity;
   /** The callers of `extend`, by the ids of their requests. */
   readonly #extensions = new Map<string, (isHeld: boolean) => void>();
-  #lastExtension = 0;
-  /** Requests without a reply, by their ids. */
-  readonly #requests = new Map<string, { type: string }>();
-  /** Those that answer a job. Their id is its receipt. */
-  readonly #unconfirmed = new Set<string>();
+  #lastRequest = 0;
+  /** Requests without a reply, by their ids, with the jobs that they answer or give back. */
+  readonly #requests = new Map<string, { request: { type: string }; receipts: string[] }>();
+  /** Those that have answers, with their number. */
+  readonly #unconfirmed = new Map<string, number>();
+  /** That of the last connection. */
+  #hasLeases = false;
   #stopTimer: NodeJS.Timeout | undefined;
   #hasSentStop = false;
   #connection: Connection | undefined;
@@ -95,7 +90,7 @@ export class Member {
   readonly #finished = new AbortController();
   readonly #unwatch: (() => void) | undefined;
   readonly #unwatchExit = onExit(() => {
-    const { size } = this.#unconfirmed;
+    const size = this.#unconfirmedAnswers;
     if (size > 0) this.gateways.warnAtExit(`group ${this.work.group}: the process exits, and ${unconfirmed(size)}`);
   });
   #loopRanAt = performance.now();
@@ -104,9 +99,11 @@ export class Member {
   constructor(
     private readonly gateways: Gateways,
     private readonly work: Work,
-    private readonly limits: { parallel: number; limitMs: number },
-    private readonly stop: AbortSignal | undefined,
+    private readonly limitMs: number,
+    stop: AbortSignal | undefined,
   ) {
+    const extend = async (receipt: string): Promise<boolean> => this.#running.has(receipt) && this.#extend({ extend: [receipt] });
+    this.#attempts = new Attempts({ gateways, group: work.group, stop, extend, warn: (message, cause) => this.#warn(message, cause) });
     this.#unwatch = stop && onAbort(stop, this.#advance);
     this.#advance();
   }
@@ -118,7 +115,17 @@ export class Member {
 
   /** The jobs to continue on the next connection. */
   get receipts(): string[] {
-    return [...new Set([...this.#running.keys(), ...this.#requests.keys()])];
+    const answered = [...this.#requests.values()].flatMap(({ receipts }) => receipts);
+    return [...new Set([...this.#running.keys(), ...this.#waiting.receipts, ...answered])];
+  }
+
+  /** Set if the handler cannot work. The member stops as after an abort. */
+  get mistake(): Error | undefined {
+    return this.#attempts.mistake;
+  }
+
+  get #unconfirmedAnswers(): number {
+    return [...this.#unconfirmed.values()].reduce((sum, count) => sum + count, 0);
   }
 
   /** Throws why the connection has ended. */
@@ -127,8 +134,9 @@ export class Member {
     this.#connection = connection;
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
     const leaseMs = connection.reply.lease_ms;
+    this.#hasLeases = leaseMs !== undefined;
     const watching = this.#watch(connection.socket, silenceMaxMs(leaseMs));
-    const extending = this.limits.limitMs > 0 ? this.#extendArriving(connection.socket) : undefined;
+    const extending = this.limitMs > 0 ? this.#extendArriving(connection.socket) : undefined;
 
     try {
       for (const id of this.#requests.keys()) this.#send(id);
@@ -165,16 +173,16 @@ export class Member {
     return setInterval(look, SILENCE_CHECK_MS).unref();
   }
 
-  /** The time that jobs spend on a narrow link must not count against their limit. */
+  /** The time that jobs spend on a narrow link, or waiting for their batch, must not count against their limit. */
   #extendArriving(socket: WebSocket): NodeJS.Timeout {
     let { bytesRead } = socket;
 
     const look = (): void => {
       const isReceiving = socket.bytesRead !== bytesRead && socket.bytesRead !== this.#readAtReply;
       ({ bytesRead } = socket);
-      if (isReceiving) void this.#extend({ extend_except: [...this.#running.keys()] });
+      if (isReceiving || this.#waiting.length > 0) void this.#extend({ extend_except: [...this.#running.keys()] });
     };
-    return setInterval(look, this.limits.limitMs / ARRIVAL_CHECKS_PER_LIMIT).unref();
+    return setInterval(look, this.limitMs / ARRIVAL_CHECKS_PER_LIMIT).unref();
   }
 
   #checkLoop(): void {
@@ -189,7 +197,7 @@ export class Member {
   async #disconnect(leaseMs: number | undefined): Promise<void> {
     this.#connection = undefined;
     this.#hasSentStop = false;
-    this.#waiting.length = 0;
+    if (leaseMs === undefined) this.#waiting.clear();
     for (const id of ['stop', 'renew', ...this.#extensions.keys()]) this.#requests.delete(id);
     // The time of a resumed job starts again.
     for (const resolve of this.#extensions.values()) resolve(leaseMs !== undefined);
@@ -201,6 +209,7 @@ export class Member {
   }
 
   #abortJobs(): void {
+    this.#waiting.clear();
     for (const { lost } of this.#running.values()) lost.abort();
   }
 
@@ -210,11 +219,12 @@ export class Member {
     this.#abortJobs();
     await Promise.all([...this.#running.values()].map(({ handled }) => handled));
 
-    const { size } = this.#unconfirmed;
+    const size = this.#unconfirmedAnswers;
     if (size > 0) this.#warn(unconfirmed(size));
     if (this.#isStopping) this.lostAtStop += size;
     this.#unconfirmed.clear();
     this.#requests.clear();
+    this.#waiting.clear();
   }
 
   async close(): Promise<void> {
@@ -223,6 +233,7 @@ export class Member {
     this.#unwatchExit();
     clearInterval(this.#loopCheck);
     clearTimeout(this.#stopTimer);
+    clearTimeout(this.#batchTimer);
   }
 
   /** A connection ends with its token, which would interrupt the running jobs. */
@@ -230,16 +241,18 @@ export class Member {
     const renew = (token: string | undefined): void => {
       if (token !== sent && this.#connection) this.#request('renew', { type: 'renew', token: (sent = token) });
     };
-    const look = (): void => {
-      this.gateways.credentials.token().then(renew, (error: unknown) => this.#warn(textOf(error), error));
+    const fail = (error: unknown): void => {
+      // The next join throws it.
+      if (error instanceof QuorateError && !error.retryable) this.#connection?.socket.abort();
+      else this.#warn(textOf(error), error);
     };
-    return setInterval(look, TOKEN_CHECK_MS).unref();
+    return setInterval(() => void this.gateways.credentials.token().then(renew, fail), TOKEN_CHECK_MS).unref();
   }
 
   #receive(message: SocketMessage): void {
     const { request_id: id } = message;
     if (message.type === 'event') {
-      this.#waiting.push(message);
+      this.#waiting.add(message);
     } else if (message.type === 'info' && message.msg === 'lost') {
       this.#lose(message.receipt);
     } else if (message.type === 'info') {
@@ -254,9 +267,13 @@ export class Member {
       this.#extensions.delete(id);
       this.#requests.delete(id);
     } else {
-      const type = this.#requests.get(id)?.type ?? 'settle';
+      const type = this.#requests.get(id)?.request.type ?? 'settle';
+      if (message.type === 'error' && this.#isStopping) this.lostAtStop += this.#unconfirmed.get(id) ?? 0;
       this.#requests.delete(id);
-      if (this.#unconfirmed.delete(id) && message.type === 'error' && this.#isStopping) this.lostAtStop++;
+      this.#unconfirmed.delete(id);
+
+      // The gateway still counts on the jobs that were ignored, and a new connection gets them.
+      if (this.#waiting.noteReply(id) && message.type === 'error') this.#connection?.socket.abort();
       // A gateway of version 0.4 knows no `stop`, and gives the jobs back when the member leaves.
       if (message.type !== 'error' || (type === 'stop' && message.error.code === 'BAD_REQUEST')) return;
       const what = type === 'settle' ? 'an answer was not stored' : `the gateway has refused \`${type}\``;
@@ -266,43 +283,35 @@ export class Member {
 
   #lose(receipt: string): void {
     const job = this.#running.get(receipt);
-    if (!job) return;
+    if (!job) {
+      const delivery = this.#waiting.takeByReceipt(receipt, this.#connection?.requeuesLater === true);
+      if (delivery) this.#settle([{ delivery, kind: 'requeue' }]);
+      return;
+    }
 
-    const limit = this.limits.limitMs > 0 ? 'it had no answer within handle_timeout_ms, ' : '';
-    this.#warn(`${job.place} was taken from this worker: ${limit}an operator has acted on it, or its lease or session has ended`);
+    const limit = this.limitMs > 0 ? 'it had no answer within handle_timeout_ms, ' : '';
+    this.#warn(`${placeOf(job.delivery)} was taken from this worker: ${limit}an operator has acted on it, or its lease or session has ended`);
     job.lost.abort();
   }
 
   get #isStopping(): boolean {
-    return Boolean(this.mistake ?? this.stop?.aborted);
+    return this.#attempts.isStopping;
   }
 
   /** Starts the jobs that may run, or leaves the group once nothing is left to wait for. */
   readonly #advance = (): void => {
-    while (!this.#isStopping && this.#running.size < this.limits.parallel) {
-      const delivery = this.#waiting.shift();
-      if (!delivery) return;
-      const lost = new AbortController();
-      this.#unstarted.add(delivery.receipt);
-      const handled = this.work.starts.next().then(async () => {
-        this.#extendUnstarted();
-        this.#unstarted.delete(delivery.receipt);
-        if (lost.signal.aborted || this.#isStopping) this.#requeue(delivery.receipt);
-        else await this.#handle(delivery, lost.signal);
-
-        this.#running.delete(delivery.receipt);
-        this.#advance();
-      });
-      this.#running.set(delivery.receipt, { handled, lost, place: placeOf(delivery) });
+    if (!this.#isStopping) {
+      if (this.work.batchWaitMs === undefined) this.#startJobs();
+      else this.#startBatch(this.work.batchWaitMs);
+      return;
     }
-    if (!this.#isStopping) return;
 
     if (this.#running.size > 0) {
       if (!this.#connection) return;
       // Otherwise each answer would bring another job.
       if (!this.#hasSentStop) this.#request('stop', { type: 'stop', group: this.work.group });
       this.#hasSentStop = true;
-      for (const { receipt } of this.#waiting.splice(0)) this.#requeue(receipt);
+      this.#requeueWaiting();
       return;
     }
 
@@ -316,9 +325,66 @@ export class Member {
     }
   };
 
+  #startJobs(): void {
+    while (this.#running.size < this.work.slots && this.#waiting.length > 0) {
+      this.#run(this.#waiting.take(1), this.work.starts.next());
+    }
+  }
+
+  /**
+   * A batch that is not full waits for the replies to the answers before it. By then the jobs that
+   * replace the answered ones have arrived.
+   */
+  #isBatchDue(waitMs: number): boolean {
+    if (this.#running.size > 0 || this.#waiting.length === 0 || this.#isStopping) return false;
+    if (this.#waiting.hasFullBatch(this.work.slots)) return this.#unconfirmedAnswers < UNCONFIRMED_MAX;
+
+    const leftMs = waitMs - this.#waiting.waitedMs;
+    if (leftMs > 0) {
+      this.#batchTimer ??= setTimeout(() => {
+        this.#batchTimer = undefined;
+        this.#advance();
+      }, leftMs);
+    }
+    return leftMs <= 0 && this.#unconfirmed.size === 0;
+  }
+
+  /** The batch is taken in a later turn, so that it has all jobs that have arrived together. */
+  #startBatch(waitMs: number): void {
+    if (this.#isBatchStarting || !this.#isBatchDue(waitMs)) return;
+
+    this.#isBatchStarting = true;
+    void this.work.starts.next().then(() => {
+      this.#isBatchStarting = false;
+      if (this.#isBatchDue(waitMs)) this.#run(this.#waiting.takeBatch(this.work.slots), Promise.resolve());
+    });
+  }
+
+  #run(deliveries: Delivery[], turn: Promise<void>): void {
+    const jobs = deliveries.map((delivery) => ({ delivery, lost: new AbortController() }));
+    const [first, ...others] = jobs;
+    if (!first) return;
+
+    const handled = turn.then(async () => {
+      this.#extendUnstarted();
+      for (const { receipt } of deliveries) this.#unstarted.delete(receipt);
+
+      const isCancelled = this.#isStopping || jobs.some(({ lost }) => lost.signal.aborted);
+      const returned = (): Answer[] => deliveries.map((delivery) => ({ delivery, kind: 'requeue' }));
+      this.#answer(isCancelled ? returned() : await this.work.attempt(this.#attempts, [first, ...others]));
+
+      for (const { receipt } of deliveries) this.#running.delete(receipt);
+      this.#advance();
+    });
+    for (const job of jobs) {
+      this.#unstarted.add(job.delivery.receipt);
+      this.#running.set(job.delivery.receipt, { ...job, handled });
+    }
+  }
+
   /** The time that a job waits for other handlers must not add up to its own limit. */
   #extendUnstarted(): void {
-    const { limitMs } = this.limits;
+    const { limitMs } = this;
     if (limitMs === 0 || performance.now() - this.#unstartedExtendedAt < limitMs / EXTENSIONS_PER_LIMIT) return;
 
     this.#unstartedExtendedAt = performance.now();
@@ -329,86 +395,58 @@ export class Member {
   async #extend(jobs: { extend: string[] } | { extend_except: string[] }): Promise<boolean> {
     if (!this.#connection) return true;
 
-    const id = `extend-${++this.#lastExtension}`;
+    const id = `extend-${++this.#lastRequest}`;
     this.#request(id, { type: 'settle', ...jobs });
     return new Promise((resolve) => this.#extensions.set(id, resolve));
   }
 
-  #jobOf(delivery: Delivery, signal: AbortSignal): RunningJob {
-    const { message, ts, receipt, attempt, derived_id: derivedId, result_id: resultId = '', id_seed: seed } = delivery;
-    const wire = { ...delivery, id: message.id, timestamp: ts, value: message.payload, value_base64: message.payload_base64 };
-    const job = Object.assign(new StoredRecord(wire), { attempt, derivedId, resultId, signal });
-    if (!resultId) Object.defineProperty(job, 'resultId', { enumerable: false, get: () => this.#refuseId('resultId', '0.6') });
+  #answer(given: Answer[]): void {
+    const answers = this.#hasLeases ? given : inPartitionOrder(given);
+    const returned = answers.filter(goesBack);
 
-    const resultIdOf = (number: number): string => {
-      check('the number of a result', number, UINT32);
-      return messageId(`${seed ?? this.#refuseId('resultIdOf', '0.7')}\n${number}\n${this.work.group}`);
-    };
-    const extend = async (): Promise<boolean> => !signal.aborted && this.#running.has(receipt) && this.#extend({ extend: [receipt] });
-    // Not enumerable, so that a copy of the job can go to a worker thread.
-    return Object.defineProperties(job, { resultIdOf: { value: resultIdOf }, extend: { value: extend } }) as RunningJob;
+    // The gateway replies at once to a request that only gives records back.
+    this.#settle(answers.filter((answer) => !goesBack(answer)));
+    if (this.#connection?.requeuesLater) this.#waiting.dropPartitionsOf(returned.map(({ delivery }) => delivery));
+    this.#settle(returned);
   }
 
-  async #handle(delivery: Delivery, signal: AbortSignal): Promise<void> {
-    const { receipt, attempt } = delivery;
-    let answer: object = { ack: [receipt] };
-    let span: AttemptSpan | undefined;
-    try {
-      const { group, handler } = this.work;
-      const job = this.#jobOf(delivery, signal);
-      span = telemetry.recorder?.attempt(this.gateways.host, group, job);
+  #requeueWaiting(): void {
+    this.#settle(this.#waiting.take(Infinity).map((delivery) => ({ delivery, kind: 'requeue' })));
+  }
 
-      const mistake = await (span ? span.run(() => callHandler(handler, job)) : callHandler(handler, job));
-      if (mistake) {
-        span?.fail('cancelled', mistake.message);
-        this.mistake = mistake;
-        this.#requeue(receipt);
-        return;
-      }
-    } catch (error) {
-      const place = placeOf(delivery);
-      // Each library has its own error for a cancellation, and programs wrap them in others.
-      if (signal.aborted || (this.#isStopping && !(error instanceof Reject))) {
-        span?.fail('cancelled');
-        if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${withCauses(textOf(error), error)}`, error);
-        this.#requeue(receipt);
-        return;
-      }
-      const isAnswer = error instanceof Reject || error instanceof Retry;
-      const why = shortened(withCauses(isAnswer ? error.message : textOf(error), error)) || undefined;
-      const delay_ms = error instanceof Retry ? error.delayMs : undefined;
-      if (delay_ms && delay_ms > LIKELY_DELAY_MAX_MS) this.gateways.warnOnce(UNLIKELY_DELAY);
-      const kind = error instanceof Reject ? 'reject' : 'nack';
-      span?.fail(kind, why, error);
-      answer = { [kind]: [{ receipt, why, delay_ms }] };
-      if (!isAnswer) this.#warn(`attempt ${attempt} of ${place} has failed: ${why ?? ''}`, error);
-    } finally {
-      span?.end();
+  #settle(answers: Answer[]): void {
+    const receipts = answers.map(({ delivery }) => delivery.receipt);
+    const [id] = receipts;
+    if (id === undefined) return;
+
+    const fields: Partial<Record<Answer['kind'], unknown[]>> = {};
+    for (const { delivery: { receipt }, kind, why, delayMs } of answers) {
+      (fields[kind] ??= []).push(kind === 'ack' || kind === 'requeue' ? receipt : { receipt, why, delay_ms: delayMs });
     }
-    this.#unconfirmed.add(receipt);
-    this.#request(receipt, { type: 'settle', ...answer });
-  }
 
-  /** With `undefined` as its id, a result would get a random one, and could be stored twice. */
-  #refuseId(name: string, version: string): never {
-    this.mistake = new QuorateError(`\`job.${name}\` needs a gateway of version ${version} or newer; upgrade the brokers`, { code: 'EPROTO' });
-    throw this.mistake;
-  }
+    const counted = answers.length - (fields.requeue?.length ?? 0);
+    if (counted > 0) this.#unconfirmed.set(id, counted);
+    if (this.#connection?.requeuesLater && answers.some(goesBack)) {
+      this.#waiting.ignoreUntilReply(id, answers.map(({ delivery }) => delivery));
+    }
 
-  /** Gives a job back without an attempt. */
-  #requeue(receipt: string): void {
+    if (this.#connection?.resumes !== false || !fields.requeue) {
+      this.#request(id, { type: 'settle', ...fields }, receipts);
+      return;
+    }
     // An older gateway takes jobs back only from a member that stops.
-    const request = this.#connection?.resumes === false ? { type: 'stop', group: this.work.group } : { type: 'settle' };
-    this.#request(receipt, { ...request, requeue: [receipt] });
+    const { requeue, ...others } = fields;
+    if (counted > 0) this.#request(id, { type: 'settle', ...others }, receipts);
+    this.#request(counted > 0 ? `requeue-${id}` : id, { type: 'stop', group: this.work.group, requeue }, receipts);
   }
 
-  #request(id: string, request: { type: string } & Record<string, unknown>): void {
-    this.#requests.set(id, request);
+  #request(id: string, request: { type: string } & Record<string, unknown>, receipts: string[] = []): void {
+    this.#requests.set(id, { request, receipts });
     this.#send(id);
   }
 
   #send(id: string): void {
-    const request = this.#requests.get(id);
+    const { request } = this.#requests.get(id) ?? {};
     if (request) this.#connection?.socket.send({ ...request, request_id: id });
   }
 
@@ -425,34 +463,11 @@ function silenceMaxMs(leaseMs: number | undefined): number {
   return leaseMs === undefined ? SESSION_MS : leaseMs / 2;
 }
 
-/** Cuts a reason in the middle, because its causes are at its end. */
-function shortened(reason: string): string {
-  // Buffer also replaces unpaired surrogates, which the gateway would refuse.
-  const bytes = Buffer.from(reason);
-  if (bytes.length <= REASON_BYTES_MAX) return bytes.toString();
-
-  const half = REASON_BYTES_MAX / 2;
-  return `${bytes.subarray(0, half).toString()}...${bytes.subarray(-half).toString()}`;
-}
-
-function placeOf({ topic, partition, offset }: Delivery): string {
-  return `${topic}/${partition}@${offset}`;
-}
-
 export function unconfirmed(answers: number): string {
   return `${answers} answers were not confirmed; their jobs may be delivered again`;
 }
 
-/** Whether an error after an abort says nothing new, so that it needs no warning. */
-function isCancellation(error: unknown, signals: (AbortSignal | undefined)[]): boolean {
-  if (error instanceof Retry || (isError(error) && /Abort|Cancel/.test(error.name))) return true;
-  return signals.some((signal) => signal?.aborted && [error, isError(error) && error.cause].includes(signal.reason));
-}
-
-export function fromRefusal({ error, qrt: code, retryable, outcome }: Refusal): QuorateError {
-  if (/^unknown field `(one_per_partition|raw)`/.test(error.message)) {
-    return new UnusableGateway('`run` needs a gateway of version 0.4 or newer; upgrade this broker', { code });
-  }
-  const status = ['UNAVAILABLE', 'TIMEOUT'].includes(error.code) ? 503 : 400;
-  return fromProblem({ status, code, detail: error.message, retryable, outcome });
+export function fromRefusal(refusal: ErrorMessage): QuorateError {
+  if (!lacksField(refusal, 'one_per_partition', 'raw')) return errorOfMessage(refusal);
+  return new UnusableGateway('`run` needs a gateway of version 0.4 or newer; upgrade this broker', { code: refusal.qrt });
 }

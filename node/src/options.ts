@@ -60,9 +60,12 @@ const OPTIONS = {
     onGap: FUNCTION,
     onConnect: FUNCTION,
     onDisconnect: FUNCTION,
+    onCaughtUp: FUNCTION,
     signal,
   },
   run: { parallel: NUMBER, name: STRING, settings: OBJECT, onConnect: FUNCTION, signal },
+  runBatches: { max: NUMBER, waitMs: NUMBER, name: STRING, settings: OBJECT, onConnect: FUNCTION, signal },
+  resetGroup: { topic: STRING, partition: UINT32, dryRun: of('boolean'), signal },
   'this call': { signal },
 } satisfies Record<string, Record<string, Kind>>;
 
@@ -74,9 +77,10 @@ export const MESSAGE_FIELDS = new Set(['value', 'json', 'key', 'headers', 'id', 
 const PLACES: [string, string[]][] = [
   ['the message', [...MESSAGE_FIELDS]],
   ['the `settings` of run', ['order', 'from', 'retry_attempts_max', 'retry_backoff_ms', 'dead_letter', 'release', 'priority', 'handle_timeout_ms']],
-  ...Object.entries(OPTIONS).flatMap(([place, kinds]): [string, string[]][] =>
-    place === 'this call' ? [] : [[`the options of ${place}`, Object.keys(kinds)]],
-  ),
+  ...(['new Client', 'publish', 'publishAtomic', 'subscribe', 'run'] as const).map((place): [string, string[]] => [
+    `the options of ${place}`,
+    Object.keys(OPTIONS[place]),
+  ]),
 ];
 
 /** What Quorate's other clients, and those of other brokers, call the same thing. */
@@ -99,6 +103,11 @@ const OTHER_NAMES: Record<string, string[]> = {
   ca: ['caFile', 'caPem'],
   cert: ['certFile', 'certPem'],
   key: ['keyFile', 'keyPem'],
+};
+
+/** Names whose meaning depends on the call. */
+const ADVICE_AT: Partial<Record<Place, Record<string, string>>> = {
+  runBatches: { parallel: 'one batch runs at a time; use `max` for its size', batchSize: 'use `max`' },
 };
 
 /** Options of other clients. A program that names one relies on something that does not happen. */
@@ -139,7 +148,7 @@ export function checkOptions<Options extends object>(
   const [kinds, values]: [Record<string, Kind>, Record<string, unknown>] = [OPTIONS[place], given];
   for (const name in values) {
     if (Object.hasOwn(kinds, name) || (values[name] ?? undefined) === undefined) continue;
-    const advice = adviceFor(name);
+    const advice = ADVICE_AT[place]?.[name] ?? adviceFor(name);
     if (advice) throw new TypeError(`\`${name}\` is no option of ${place}; ${advice}`);
     onUnknown(`\`${name}\` is no option of ${place}, and is ignored; the options are ${Object.keys(kinds).join(', ')}`);
   }

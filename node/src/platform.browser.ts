@@ -67,6 +67,8 @@ export const onExit: (callback: () => void) => undefined = () => undefined;
 export const setBackgroundTimeout = (callback: () => void, ms: number): number => setTimeout(callback, ms);
 
 export const defaultGateways = (): string[] => [];
+/** The proxy of a development server needs no TLS. */
+export const PLAIN_HTTP_HOSTS = ['localhost', '127.0.0.1', '[::1]'];
 export const NO_GATEWAY = 'no gateway: pass `gateways`';
 
 export const printWarning = (message: string): void => console.warn(`QuorateWarning: ${message}`);

@@ -52,6 +52,7 @@ export const allowListeners = (signal: AbortSignal): void => setMaxListeners(0, 
 export const setBackgroundTimeout = (callback: () => void, ms: number): NodeJS.Timeout => setTimeout(callback, ms).unref();
 
 export const defaultGateways = (): string[] => process.env.QUORATE_GATEWAY_URL?.split(',') ?? [];
+export const PLAIN_HTTP_HOSTS: string[] = [];
 export const NO_GATEWAY = 'no gateway: pass `gateways`, or set QUORATE_GATEWAY_URL';
 
 export const emitWarning = ({ message }: Error): void => process.emitWarning(message, 'QuorateWarning');

@@ -19,7 +19,7 @@ export interface Request {
 }
 
 /** The gateway pings an event stream every 15 s, and a WebSocket every 30 s. */
-const SILENCE_MAX_MS = 45_000;
+export const SILENCE_MAX_MS = 45_000;
 
 /** The body of a reply. Leaving its iteration ends the connection. */
 export interface ReplyBody extends AsyncIterable<unknown> {

@@ -5,7 +5,8 @@ import { fromBase64, setBackgroundTimeout, toText } from './platform.js';
 export interface TokenOptions {
   /**
    * From `quorate gateway token`, or a JWT. A function is called again before its token expires,
-   * and when a gateway refuses it.
+   * and when a gateway refuses it. If it throws an error whose `retryable` is false, as after a
+   * logout, the calls that need a token fail at once.
    */
   token?: string | (() => string | Promise<string>);
 }
@@ -63,7 +64,11 @@ export class Tokens {
       this.#keep(await untilAbort(Promise.resolve().then(source), limit.signal));
     } catch (cause) {
       const message = `could not get a token: ${textOf(cause)}`;
-      if (isAwaited) throw new QuorateError(message, { code: 'ETOKEN', retryable: true, cause });
+      const retryable = (cause as { retryable?: unknown } | null | undefined)?.retryable !== false;
+      if (!retryable) this.refuse(this.#token);
+      if (isAwaited) throw new QuorateError(message, { code: 'ETOKEN', retryable, cause });
+      if (!retryable) return;
+
       this.#staleAt = Date.now() + KEPT_MIN_MS;
       this.warn(`${message}; will retry`, cause);
     } finally {

@@ -35,6 +35,23 @@ after(() => command('', {}, 'DELETE').finally(() => driver.kill()));
 
 export const open = (url: string): Promise<unknown> => command('/url', { url });
 
+export const back = (): Promise<unknown> => command('/back', {});
+export const showTab = (handle: string): Promise<unknown> => command('/window', { handle });
+export const closeTab = (): Promise<unknown> => command('/window', {}, 'DELETE');
+
+/** Opens a tab, and directs the following commands to it. */
+export async function newTab(): Promise<string> {
+  const { handle } = (await command('/window/new', { type: 'tab' })) as { handle: string };
+  await showTab(handle);
+  return handle;
+}
+
+export async function setOffline(offline: boolean): Promise<void> {
+  await command('/goog/cdp/execute', { cmd: 'Network.enable', params: {} });
+  const params = { offline, latency: 0, downloadThroughput: -1, uploadThroughput: -1 };
+  await command('/goog/cdp/execute', { cmd: 'Network.emulateNetworkConditions', params });
+}
+
 export function setLifecycle(state: 'frozen' | 'active'): Promise<unknown> {
   return command('/goog/cdp/execute', { cmd: 'Page.setWebLifecycleState', params: { state } });
 }

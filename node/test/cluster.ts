@@ -89,12 +89,13 @@ export async function createTopic(name: string, settings: object = {}): Promise<
   await call('PUT', `/v1/topics/${name}`, JSON.stringify(settings));
 }
 
+export const [cert, key] = ['cert', 'key'].map((name) => readFileSync(join(directory, `certs/brokers/broker-1/${name}.pem`)));
+
 /** A server with the certificate of a broker. It ends with the test. */
 export async function standIn(
   t: TestContext,
   respond: (request: IncomingMessage, response: ServerResponse) => unknown,
 ): Promise<{ url: string; server: Server }> {
-  const [cert, key] = ['cert', 'key'].map((name) => readFileSync(join(directory, `certs/brokers/broker-1/${name}.pem`)));
   const server = createServer({ cert, key }, (request, response) => void respond(request, response));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.after(() => server.close().closeAllConnections());

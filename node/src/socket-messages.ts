@@ -1,0 +1,28 @@
+// What a gateway sends on a WebSocket.
+
+import { fromProblem, type Outcome, type QuorateError } from './errors.js';
+import type { WireRecord } from './records.js';
+
+/** A record, as it comes with `raw`. */
+export type RecordEvent = Omit<WireRecord, 'id' | 'timestamp'> & {
+  type: 'event';
+  ts: string;
+  message: { id: string | null; payload?: string | null; payload_base64?: string };
+};
+
+export type ErrorMessage = { type: 'error'; error: { code: string; message: string }; qrt: string; retryable: boolean; outcome: Outcome };
+
+export function wireOf(event: RecordEvent): WireRecord {
+  const { topic, partition, offset, key, key_base64, headers, ts, message } = event;
+  return { topic, partition, offset, key, key_base64, headers, id: message.id, timestamp: ts, value: message.payload, value_base64: message.payload_base64 };
+}
+
+export function errorOfMessage({ error, qrt: code, retryable, outcome }: ErrorMessage): QuorateError {
+  const status = ['UNAVAILABLE', 'TIMEOUT'].includes(error.code) ? 503 : 400;
+  return fromProblem({ status, code, detail: error.message, retryable, outcome });
+}
+
+/** Whether an older gateway has refused a request because of one of these fields. */
+export function lacksField(message: { type: string } | undefined, ...fields: string[]): boolean {
+  return message?.type === 'error' && fields.some((field) => (message as ErrorMessage).error.message.startsWith(`unknown field \`${field}\``));
+}
