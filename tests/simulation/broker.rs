@@ -76,6 +76,7 @@ impl Control {
 
 /// A machine with a broker.
 pub(crate) struct BrokerHost {
+    pub(crate) has_lost_power: bool,
     pub(crate) host: Host,
     pub(crate) disk: Arc<Disk>,
     pub(crate) clock: HostClock,
@@ -113,6 +114,7 @@ impl BrokerHost {
         let initial: Vec<_> = (1..=initial).collect();
         let others: Vec<_> = initial.iter().copied().filter(|one| *one != id).collect();
         Self {
+            has_lost_power: false,
             disk: Disk::new(seed, id),
             clock: HostClock::default(),
             memory: MEMORY,
@@ -196,6 +198,7 @@ impl BrokerHost {
         self.host.kill();
         balancer::note_running(self.config.node.id.get(), false);
         self.disk.crash(power_cut);
+        self.has_lost_power |= power_cut;
     }
 
     /// Starts a drain, after which the broker exits.

@@ -262,7 +262,10 @@ fn pause_over_a_power_cut(world: &mut World, client: &Client, workers: &[Arc<Wor
     for at in world.running() {
         world.kill(at, true, SECOND);
     }
-    world.run_for(90 * SECOND);
+    world.run_for(30 * SECOND);
+    let began = clock::now();
+    assert!(world.restart_and_kill(20 * SECOND), "a restart has failed");
+    world.run_for((began + MINUTE).saturating_sub(clock::now()));
 
     assert_eq!(failures(), before, "a paused group has used attempts");
 }

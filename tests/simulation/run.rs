@@ -233,7 +233,14 @@ impl Run {
                 }
             }
             self.nemesis.end(&mut self.world);
-            let probe = self.recover()?;
+            let mut probe = self.recover()?;
+            if self.world.brokers.iter().any(|one| one.has_lost_power) {
+                if !self.world.restart_and_kill(CALM) {
+                    self.violated("L1 after a power cut, the brokers do not survive a restart");
+                    return None;
+                }
+                probe = self.recover()?;
+            }
             if self.plan.little_memory {
                 let checked = memory::check_burst(&mut self.world, probe.clone(), &self.plan);
                 checked.map_err(|what| self.violated(&what)).ok()?;

@@ -375,6 +375,27 @@ impl World {
         }
     }
 
+    /// Ends each history with a power cut: all brokers are stopped cleanly and started, and then
+    /// killed and started. Returns whether they were ready within `limit` each time.
+    pub(crate) fn restart_and_kill(&mut self, limit: Duration) -> bool {
+        let is_down = |world: &Self| world.members().all(|broker| !broker.host.is_up());
+        let is_ready = |world: &Self| world.members().all(BrokerHost::is_ready);
+
+        self.members().for_each(BrokerHost::drain);
+        if !self.wait_until(limit, is_down) {
+            return false;
+        }
+        self.restart_all();
+        if !self.wait_until(limit, is_ready) {
+            return false;
+        }
+
+        for at in self.running() {
+            self.kill(at, false, RESTART);
+        }
+        self.wait_until(limit, is_ready)
+    }
+
     /// Runs the simulation for this time.
     pub(crate) fn run_for(&mut self, time: Duration) {
         let end = clock::now() + time;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate_net::memory::{MemoryAccount, Purpose};
-use quorate_protocol::{BrokerId, GroupId, HybridTime, LogIndex, ReplicaId};
-use quorate_storage::{HardState, IoPool, RamStorage, StateLogLocation, Storage};
+use quorate_protocol::{BrokerId, GroupId, HybridTime, ReplicaId};
+use quorate_storage::{IoPool, RamStorage, StateLogLocation, Storage};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -490,13 +490,10 @@ impl<M: StateMachine> ReplicationCore<M> {
         let memory = self.io.memory();
         let volumes = Volumes { disk, memory };
         let volume = volumes.volume_of(spec)?;
-        let mut saved = self.io.saved(spec.replica);
+        let saved = self.io.saved_for(spec);
         let mut spec = spec.clone();
         if volume.may_have_lost {
-            // The log may have other entries below the saved commit index now. All members must
-            // begin with the same voters, which are the current ones.
-            let commit = LogIndex::default();
-            saved = saved.map(|saved| HardState { commit, ..saved });
+            // All members must begin with the same voters, which are the current ones.
             spec.voters = spec.holders.iter().map(|(replica, _)| *replica).collect();
         }
         let share = self.account.room(Purpose::Replication) / RECOVERY_SHARE;

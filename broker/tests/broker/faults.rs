@@ -138,19 +138,23 @@ fn power_cut_loses_no_acked_record() {
         }
     });
     storage.crash(Crash::Synced);
-    runtime().block_on(async {
-        let broker = start_in_memory(&site, &storage, InitMode::Open).await;
-        let mut client = site.client(broker.client_address()).await;
-        let topic = client.topic_id("orders").await;
-        let mut subscriber = client.subscribe(topic, Start::Earliest, 1 << 20).await;
-        let values: Vec<_> = subscriber
-            .take(3)
-            .await
-            .into_iter()
-            .map(|(_, value)| value)
-            .collect();
-        assert_eq!(values, ["a", "b", "c"]);
-    });
+
+    for stops_cleanly in [true, false, false] {
+        runtime().block_on(async {
+            let broker = start_in_memory(&site, &storage, InitMode::Open).await;
+            let mut client = site.client(broker.client_address()).await;
+            let topic = client.topic_id("orders").await;
+            let mut subscriber = client.subscribe(topic, Start::Earliest, 1 << 20).await;
+            let records = subscriber.take(3).await.into_iter();
+            let values: Vec<_> = records.map(|(_, value)| value).collect();
+            assert_eq!(values, ["a", "b", "c"]);
+
+            if stops_cleanly {
+                broker.drain(Duration::from_secs(1)).await;
+            }
+        });
+        storage.crash(Crash::Process);
+    }
 }
 
 /// The thread of a disk. A test can stall it.

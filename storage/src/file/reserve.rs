@@ -116,6 +116,12 @@ impl Reserve {
             file.write_vectored_at(&[IoSlice::new(&noise)], start.saturating_add(HOLE_BYTES))?;
             length = start.saturating_add(PIECE_BYTES);
         }
+
+        // A reserve that a power cut leaves empty is missing when a full disk needs it most.
+        file.sync_all()?;
+        if let Some(dir) = self.path.parent() {
+            self.volume.sync_dir(dir)?;
+        }
         *complete = true;
         Ok(())
     }

@@ -45,8 +45,15 @@ impl WatchedLog {
     fn assert_survives_power_cut(self, all: &[Entry]) {
         drop(self.opened);
         self.memory.crash(Crash::Synced);
-        let opened = open(&(self.memory as _), LARGE);
-        assert!(same(&all_entries(&opened.reader), all));
+
+        for closes in [true, false, false] {
+            let opened = open(&(Arc::clone(&self.memory) as _), LARGE);
+            assert!(same(&all_entries(&opened.reader), all));
+            if closes {
+                opened.writer.close().unwrap();
+            }
+            self.memory.crash(Crash::Process);
+        }
     }
 }
 

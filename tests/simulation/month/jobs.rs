@@ -118,7 +118,7 @@ impl JobHandler {
         let failures = &mut seen.jobs[number].failures;
         let wait = result.err().map(|nack| {
             *failures += u32::from(nack.delay.is_none());
-            nack.delay.unwrap_or(retry_wait(SECOND, *failures))
+            nack.delay.unwrap_or_else(|| retry_wait(SECOND, *failures))
         });
         seen.retries.note_answer(number, wait);
         result

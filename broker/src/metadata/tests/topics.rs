@@ -149,6 +149,15 @@ fn acked_records_survive_a_power_cut() {
             ready(&partition).await;
             assert_eq!(contents(&partition).await, before, "seed {seed}");
             broker.shutdown().await;
+
+            for _after in ["a clean stop", "a kill"] {
+                let broker = machine.restart().await;
+                let partition = broker.partition(topic, 0);
+                ready(&partition).await;
+                assert_eq!(contents(&partition).await, before, "seed {seed}");
+                broker.kill();
+                storage.crash(Crash::Process);
+            }
         }
     });
 }

@@ -337,7 +337,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Records the commit index, so that the next opening applies more of the log without a leader
     /// and notices missing entries. It never exceeds what the local disk holds: a hint that became
-    /// durable before its entries would, after a crash, commit a stale tail.
+    /// durable before its entries would, after a crash, commit a stale tail. That does not hold for
+    /// a log that acknowledges before a flush, so its opening ignores the hint.
     pub(super) fn hint(&mut self, out: &mut Vec<Action<M>>) {
         let hard = self.hard_state();
         if self.persistence.hint(hard.commit) {

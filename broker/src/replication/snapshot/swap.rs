@@ -50,7 +50,7 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
     tail_bytes_max: usize,
 ) -> Result<Reopened<M>, SwapFailure> {
     let spec = &transfer.spec;
-    let saved = io.saved(spec.replica);
+    let saved = io.saved_for(spec);
     let before_swap = HardState {
         commit: saved.map_or(LogIndex::ZERO, |saved| saved.commit),
         ..wanted
@@ -81,7 +81,7 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
         let storage = transfer.reader.storage();
         let opened =
             waiting_for_descriptors(|| reopen_log(storage, &spec.dir, spec.log, &transfer.reader));
-        (opened.map_err(of_open)?, io.saved(spec.replica))
+        (opened.map_err(of_open)?, io.saved_for(spec))
     };
 
     let start = ReplayStart::new(machine, spec.identity(), LogIndex::ZERO);

@@ -113,7 +113,7 @@ fn a_sole_voter_acknowledges_and_remembers_after_a_power_cut() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());
         let mut next = 0;
-        for life in 0..4 {
+        for life in 0..7 {
             let replication = start(&storage);
             let group = open(&replication, spec("/g", 1 << 20)).await;
             for number in 0..50 {
@@ -121,11 +121,16 @@ fn a_sole_voter_acknowledges_and_remembers_after_a_power_cut() {
                 next += 3;
             }
             assert_eq!(data(&group), next);
-            if life == 2 {
+            if life == 2 || life == 4 {
                 replication.shutdown().await;
                 assert_eq!(write(&group, 0).await, Err(GroupError::Closed));
             }
-            storage.crash(Crash::Synced);
+            // The power cuts are followed by a clean restart and a kill.
+            storage.crash(if life < 4 {
+                Crash::Synced
+            } else {
+                Crash::Process
+            });
         }
     });
 }

@@ -73,6 +73,67 @@ async fn flushed(brokers: &ThreeBrokers, id: u64) {
     }
 }
 
+/// Ends each test of a power cut: the brokers are stopped cleanly and then killed, and each time
+/// the group continues with all its records.
+async fn restart_and_kill(brokers: &mut ThreeBrokers, specs: &[GroupSpec]) {
+    let ids: Vec<_> = specs.iter().map(|spec| spec.replica.get()).collect();
+    for is_clean in [true, false] {
+        let leader = brokers.leader(&ids).await;
+        let before = brokers.propose(leader, 900).await.await.unwrap();
+        for id in &ids {
+            brokers.applied(*id, before.index).await;
+        }
+
+        for id in &ids {
+            if is_clean {
+                brokers.members[id].replication.shutdown().await;
+            }
+            brokers.crash(*id, Crash::Process);
+        }
+        for (id, spec) in ids.iter().zip(specs) {
+            brokers.open(*id, spec.clone()).await.unwrap();
+        }
+
+        let leader = brokers.leader(&ids).await;
+        let after = brokers.propose(leader, 901).await.await.unwrap();
+        assert_eq!(after.offset.get(), before.offset.get() + 2);
+    }
+}
+
+fn all_three(durability: Durability) -> [GroupSpec; 3] {
+    [1, 2, 3].map(|id| weak(durability, id, &[1, 2, 3]))
+}
+
+#[test]
+fn group_that_lost_committed_entries_opens_again() {
+    run(async {
+        let mut brokers = ThreeBrokers::start_as(HOURLY).await;
+        let leader = brokers.leader(&[1, 2, 3]).await;
+        for number in 0..50 {
+            brokers.propose(leader, number).await.await.unwrap();
+        }
+        // The votes of an election flush the state logs, with the commit hints.
+        let next = leader % 3 + 1;
+        let last = brokers.group(leader).status().last;
+        for id in 1..=3 {
+            brokers.applied(id, last).await;
+        }
+        brokers.group(leader).transfer(replica(next));
+        brokers.leader(&[next]).await;
+
+        for id in 1..=3 {
+            brokers.crash(id, Crash::Synced);
+        }
+        for (id, spec) in (1..).zip(all_three(HOURLY)) {
+            brokers.open(id, released(spec)).await.unwrap();
+        }
+        let leader = brokers.leader(&[1, 2, 3]).await;
+        assert!(brokers.group(leader).status().last < last);
+
+        restart_and_kill(&mut brokers, &all_three(HOURLY)).await;
+    });
+}
+
 #[test]
 fn single_replica_keeps_flushed_records_and_records_the_loss() {
     run(async {
@@ -103,6 +164,7 @@ fn single_replica_keeps_flushed_records_and_records_the_loss() {
             Offset::new(20),
             "what was not flushed is gone"
         );
+        restart_and_kill(&mut brokers, &[alone(HOURLY)]).await;
     });
 }
 
@@ -261,6 +323,9 @@ fn group_records_the_loss_when_all_replicas_lost_entries() {
             let kept = if durability == SOON { 20 } else { 0 };
             assert_eq!(receipt.offset, Offset::new(kept));
             assert_eq!(losses(brokers.group(leader)), [Offset::new(kept)]);
+            if durability == SOON {
+                restart_and_kill(&mut brokers, &all_three(SOON)).await;
+            }
         }
     });
 }
@@ -307,5 +372,6 @@ fn leader_elected_by_replicas_that_lost_data_records_the_loss() {
         let receipt = brokers.propose(next, 16).await.await.unwrap();
         assert_eq!(receipt.offset, Offset::new(22));
         assert_eq!(losses(brokers.group(next)), [Offset::new(20)]);
+        restart_and_kill(&mut brokers, &all_three(later)).await;
     });
 }
