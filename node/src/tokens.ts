@@ -61,7 +61,10 @@ export class Tokens {
     // Nobody waits for a token that replaces a usable one.
     const isAwaited = Date.now() >= this.#usableUntil;
     try {
-      this.#keep(await untilAbort(Promise.resolve().then(source), limit.signal));
+      const text: unknown = await untilAbort(Promise.resolve().then(source), limit.signal);
+      // A gateway would refuse it, which is final. The source may work again soon.
+      if (typeof text === 'string' && /^\s*\{.*\}\s*$/s.test(text)) throw new TypeError('the source has returned JSON, such as the body of an error');
+      this.#keep(text);
     } catch (cause) {
       const message = `could not get a token: ${textOf(cause)}`;
       const retryable = (cause as { retryable?: unknown } | null | undefined)?.retryable !== false;

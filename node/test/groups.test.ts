@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { type BatchJob, type BatchOptions, Reject, Retry } from 'quorate';
-import { ca, call, connect, createTopic, environment, gateways, killBroker, standIn, tokenFile } from './cluster.js';
+import { ca, call, connect, createTopic, environment, gateways, killBroker, standIn, token, tokenFile } from './cluster.js';
 
 const client = connect();
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, at) => first + at);
@@ -169,17 +169,25 @@ test('deletion whose answer is lost succeeds at the next gateway', async (t) => 
 
 test('token function that says logged out ends calls, subscriptions and workers', async () => {
   let calls = 0;
-  const token = (): never => {
+  const loggedOut = (): never => {
     calls++;
     throw Object.assign(new Error('logged out'), { retryable: false });
   };
   const expected = { code: 'ETOKEN', retryable: false, message: /logged out/ };
-  const out = connect({ token });
+  const out = connect({ token: loggedOut });
 
   await assert.rejects(out.publish('any', { value: '' }), expected);
   await assert.rejects(out.subscribe('any').next(), expected);
   await assert.rejects(out.run('any', ['any'], () => undefined), expected);
   assert.equal(calls, 3);
+});
+
+test('body of an error is not taken for a token', async () => {
+  const answers = ['{"error":"unavailable"}', '{"error":"unavailable"}', token];
+
+  await connect({ token: () => answers.shift() ?? token }).ping();
+
+  assert.deepEqual(answers, []);
 });
 
 test('subscription says when it has caught up', async () => {

@@ -48,14 +48,20 @@ function proxy(request: IncomingMessage, response: ServerResponse): void {
 /** Serves the pages and the API at one origin, over HTTP/1.1. */
 const site = createServer((request, response) => {
   const { pathname } = new URL(request.url ?? '', origin);
-  if (pathname.startsWith('/v1/')) return proxy(request, response);
+  if (pathname.startsWith('/v1/')) {
+    proxy(request, response);
+    return;
+  }
 
   response.setHeader('content-type', pathname.endsWith('.js') ? 'text/javascript' : 'text/html');
   if (pathname === '/page') response.end(PAGE);
   else readFile(`.${pathname}`).then((file) => response.end(file), () => response.writeHead(404).end());
 });
 site.on('upgrade', ({ url = '', headers }: IncomingMessage, socket: Duplex) => {
-  if (!allowsUpgrades) return void socket.end('HTTP/1.1 400 Bad Request\r\n\r\n');
+  if (!allowsUpgrades) {
+    socket.end('HTTP/1.1 400 Bad Request\r\n\r\n');
+    return;
+  }
 
   const gateway = connectTls({ host: '127.0.0.1', port: Number(new URL(gateways[0] ?? '').port), ca });
   gateway.write(`GET ${url} HTTP/1.1\r\n${Object.entries(headers).map(([name, value]) => `${name}: ${String(value)}\r\n`).join('')}\r\n`);
