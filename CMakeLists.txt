@@ -3,8 +3,8 @@
 cmake_minimum_required(VERSION 3.14...3.25)
 project(quorate LANGUAGES C)
 
-set(QUORATE_PROFILE release CACHE STRING "Cargo profile of libquorate: dev, release or dist")
-set(QUORATE_TLS aws-lc CACHE STRING "Cryptography of libquorate: aws-lc or ring")
+set(QUORATE_PROFILE release CACHE STRING "Cargo profile of libquorate: dev, release, device or dist")
+set(QUORATE_TLS aws-lc CACHE STRING "Cryptography of libquorate: aws-lc, or ring, which the smallest library needs")
 set(QUORATE_TARGET "" CACHE STRING "Rust target of a cross build, such as armv7-unknown-linux-gnueabihf")
 find_program(QUORATE_CARGO cargo PATHS "$ENV{HOME}/.cargo/bin" NO_CMAKE_FIND_ROOT_PATH)
 if(NOT QUORATE_CARGO)

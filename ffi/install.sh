@@ -10,8 +10,8 @@ usage() {
 usage: ffi/install.sh --prefix DIR [OPTION...]
   --libdir DIR     directory of the libraries [default: PREFIX/lib]
   --destdir DIR    put all files below this directory, for a package or a device
-  --profile NAME   dev, release (small) or dist (with symbols) [default: dist]
-  --tls NAME       aws-lc or ring [default: aws-lc]
+  --profile NAME   dev, release, device (smallest) or dist (with symbols) [default: dist]
+  --tls NAME       aws-lc or ring [default: ring for the profile device, else aws-lc]
   --target TRIPLE  build for this Rust target [default: CARGO_BUILD_TARGET, or this machine]
   --cc COMPILER    the C compiler and linker for the target
   --from DIR       build nothing, and install the libraries in DIR, relative to the repository
@@ -50,7 +50,10 @@ if [ -z "$built" ]; then
   [ "$triple" = "$host" ] || foreign=yes
   build=(build --locked -p quorate-ffi --profile "$profile" --message-format json-render-diagnostics)
   [ -z "$target" ] || build+=(--target "$target")
-  [ "$tls" != ring ] || build+=(--no-default-features --features ring)
+  case "$profile $tls" in
+    "device " | "device ring") build+=(--no-default-features --features device) ;;
+    *" ring") build+=(--no-default-features --features ring) ;;
+  esac
   if [ -n "$cc" ]; then
     name=${triple//[-.]/_}
     export "CC_$name=$cc" "CARGO_TARGET_$(tr '[:lower:]' '[:upper:]' <<<"$name")_LINKER=$cc"

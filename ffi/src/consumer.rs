@@ -310,7 +310,7 @@ pub unsafe extern "C" fn quorate_consumer_next(
 ///
 /// Errors: `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position, or the consumer is a member of
 /// a group, which `quorate_group_reset` moves. `QUORATE_E_OFFSET_OUT_OF_RANGE`: the position is not
-/// in the log.
+/// in the log of some partition. Then all continue where they were.
 ///
 /// # Safety
 /// `start` is NULL or NUL-terminated.

@@ -198,7 +198,7 @@ pub unsafe extern "C" fn quorate_group_redrive(
                 call.changing(hint).run(request, write_count(out))
             }
             _ => {
-                let request = async move { admin.count_aside(&group, topic.as_deref()).await };
+                let request = async move { admin.count_parked(&group, topic.as_deref()).await };
                 call.run(request, write_count(out))
             }
         }

@@ -2,7 +2,8 @@
 
 use std::ffi::c_char;
 
-use quorate::{AsideRecords, RecordAddress};
+use quorate::RecordAddress;
+use quorate::admin::ParkedRecords;
 use quorate_json::AsideView;
 
 use crate::abi::{quorate_client_t, quorate_status_t};
@@ -58,13 +59,13 @@ pub unsafe extern "C" fn quorate_group_aside_page(
         let after = unsafe { boundary::optional_text(after, "after") }?;
         let after = after.map(address).transpose()?;
         let limit = match limit {
-            0 => AsideRecords::PAGE_MAX,
+            0 => ParkedRecords::PAGE_MAX,
             limit => limit,
         };
         let (admin, name, topic) = (call.admin(), group.to_owned(), topic.map(str::to_owned));
         let request = async move {
             admin
-                .list_aside_page(&name, topic.as_deref(), after.as_ref(), limit)
+                .list_parked_page(&name, topic.as_deref(), after.as_ref(), limit)
                 .await
         };
         let group = group.to_owned();
@@ -104,7 +105,7 @@ pub unsafe extern "C" fn quorate_group_drop(
             .collect::<Result<Vec<_>, _>>()?;
         let hint = "records may have been dropped: quorate_group_aside() lists the others";
         let (admin, group) = (call.admin(), group.to_owned());
-        let request = async move { admin.drop_aside(&group, &records).await };
+        let request = async move { admin.drop_parked(&group, &records).await };
         call.changing(hint).run(request, write_count(out))
     })
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use quorate::{ErrorCode, Position, Record, Start};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use crate::any_subscription::AnySubscription;
 use crate::event_fd::EventFd;
@@ -16,6 +16,8 @@ use crate::failure::Failure;
 #[derive(Debug)]
 pub(crate) struct TopicReader {
     state: Mutex<ReaderState>,
+    /// How many seeks wait for `state`. A call that waits for records lets them go first.
+    seeks: watch::Sender<usize>,
     /// The lag when records were last taken; used while another thread holds `state`.
     lag: AtomicU64,
     pub(crate) has_position: bool,
@@ -112,10 +114,27 @@ impl ReaderState {
     }
 }
 
+/// Counts a seek until it is dropped.
+struct WaitingSeek<'a>(&'a watch::Sender<usize>);
+
+impl<'a> WaitingSeek<'a> {
+    fn new(seeks: &'a watch::Sender<usize>) -> Self {
+        seeks.send_modify(|seeks| *seeks += 1);
+        Self(seeks)
+    }
+}
+
+impl Drop for WaitingSeek<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|seeks| *seeks -= 1);
+    }
+}
+
 impl TopicReader {
     pub(crate) fn new(subscription: AnySubscription) -> Self {
         Self {
             has_position: matches!(subscription, AnySubscription::Topic(_)),
+            seeks: watch::Sender::new(0),
             lag: AtomicU64::new(subscription.lag()),
             state: Mutex::new(ReaderState {
                 subscription,
@@ -127,19 +146,40 @@ impl TopicReader {
 
     /// At least one and at most `max` records; none at the end. Cancel-safe.
     pub(crate) async fn next(&self, max: usize) -> quorate::Result<Vec<Record>> {
-        let mut state = self.state.lock().await;
-        let taken = state.take(max).await;
-        self.lag.store(state.lag(), Ordering::Relaxed);
-        taken
+        loop {
+            let mut state = self.state.lock().await;
+            tokio::select! {
+                biased;
+                taken = state.take(max) => {
+                    self.lag.store(state.lag(), Ordering::Relaxed);
+                    return taken;
+                }
+                // The lock is fair, so this call gets it again after the seek.
+                () = self.seek_waits() => {}
+            }
+        }
+    }
+
+    async fn seek_waits(&self) {
+        // The sender is a part of `self`, so the wait cannot fail.
+        let _ = self.seeks.subscribe().wait_for(|seeks| *seeks > 0).await;
     }
 
     pub(crate) async fn seek(&self, start: Start) -> Result<(), Failure> {
+        let waiting = WaitingSeek::new(&self.seeks);
         let mut state = self.state.lock().await;
-        let state = &mut *state;
-        let subscription = state.subscription.single()?;
-        state.ahead = None;
-        state.fatal_error = None;
-        Ok(subscription.seek(start).await?)
+        drop(waiting);
+
+        // These come before the position at which a refused seek leaves the subscription.
+        let earlier = (state.ahead.take(), state.fatal_error.take());
+        let sought = state.subscription.single()?.seek(start).await;
+        if sought
+            .as_ref()
+            .is_err_and(|error| error.code() != ErrorCode::TIMEOUT)
+        {
+            (state.ahead, state.fatal_error) = earlier;
+        }
+        Ok(sought?)
     }
 
     /// The position after the records that were taken.

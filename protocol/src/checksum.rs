@@ -4,28 +4,45 @@ use std::fmt;
 
 /// CRC32C (Castagnoli) of `bytes`.
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
+    cfg_select! {
+        feature = "small-checksum" => { ::crc32c::crc32c(bytes) }
+        _ => { crc_fast::crc32_iscsi(bytes) }
+    }
 }
 
 /// A CRC32C computed piece by piece.
 #[derive(Clone)]
-pub struct Crc32c(crc_fast::Digest);
+pub struct Crc32c(
+    #[cfg(feature = "small-checksum")] u32,
+    #[cfg(not(feature = "small-checksum"))] crc_fast::Digest,
+);
 
 impl Crc32c {
     /// The checksum of no bytes.
     pub fn new() -> Self {
-        Self(crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi))
+        cfg_select! {
+            feature = "small-checksum" => { Self(0) }
+            _ => { Self(crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi)) }
+        }
     }
 
     /// Adds the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        cfg_select! {
+            feature = "small-checksum" => { self.0 = ::crc32c::crc32c_append(self.0, bytes); }
+            _ => { self.0.update(bytes); }
+        }
     }
 
     /// The checksum of all pieces so far.
     pub fn value(&self) -> u32 {
-        let [a, b, c, d, ..] = self.0.finalize().to_le_bytes();
-        u32::from_le_bytes([a, b, c, d])
+        cfg_select! {
+            feature = "small-checksum" => { self.0 }
+            _ => {
+                let [a, b, c, d, ..] = self.0.finalize().to_le_bytes();
+                u32::from_le_bytes([a, b, c, d])
+            }
+        }
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::bounded::{Bounded, Text};
 use crate::consumer_group::GroupSetting;
-use crate::internal::doubled;
 use crate::name::TopicName;
 use crate::quantity;
 use crate::spelling::similar_names;
@@ -227,15 +226,6 @@ impl GroupSettings {
             why: why.to_owned(),
         })
     }
-}
-
-/// The longest wait before a record is redelivered, unless the backoff of the group is longer.
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
-
-/// The wait before the next attempt, after this many have failed: `backoff`, which doubles each
-/// time.
-pub fn retry_wait(backoff: Duration, failed: u32) -> Duration {
-    doubled(backoff, failed.saturating_sub(1), BACKOFF_MAX.max(backoff))
 }
 
 impl fmt::Display for GroupOrder {

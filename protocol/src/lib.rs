@@ -135,7 +135,7 @@ pub use group_control::{
 #[doc(hidden)]
 pub use group_moves::{GroupMoved, MoveCounts, MoveGroup};
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
-pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
+pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
     FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_LEVELS,
@@ -148,6 +148,7 @@ pub use ids::{
     HybridTime, InstanceId, LogIndex, MemberId, MessageId, Offset, ParseIdError, PartitionId,
     ProducerEpoch, ProducerId, ReplicaId, Sequence, SessionId, StorageId, Term, TopicId,
 };
+pub use internal::retries::retry_wait;
 #[doc(hidden)]
 pub use jobs::{
     Backoffs, ChangeJob, CountRemovedJobs, JobChanged, JobContents, JobDetails, JobHolder, JobList,

@@ -108,7 +108,7 @@ impl TopicSetting {
             name: "storage",
             kind: SettingKind::Storage,
             default: "file",
-            about: "`file`, `memory`, or `compacted`: in files, only the newest record of each key",
+            about: "`file`, `memory` (needs `retention_bytes`), or `compacted`: in files, only the newest record of each key",
             update: SettingUpdate::Never,
         },
         Self {

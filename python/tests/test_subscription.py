@@ -162,6 +162,20 @@ def test_slow_reader_does_not_fill_the_memory(topic: str) -> None:
     asyncio.run(main())
 
 
+def test_seek_that_a_partition_refuses_skips_no_record(topic: str) -> None:
+    with quorate.blocking.Client() as client:
+        client.admin.create_topic(topic, partitions=2)
+        for value in "abc":
+            client.publish(topic, value, partition=0)
+
+        with client.subscribe(topic, start="earliest") as subscription:
+            next(subscription)
+            with pytest.raises(quorate.OffsetOutOfRangeError):
+                subscription.seek("offset:2")
+
+            assert [next(subscription).text() for _ in "bc"] == ["b", "c"]
+
+
 def test_seek_continues_elsewhere(topic: str) -> None:
     async def main() -> None:
         async with quorate.Client() as client:

@@ -1,9 +1,51 @@
-//! The Rust client of the Quorate message broker: producer, consumer, reader, admin.
+//! The Rust client of the Quorate message broker. A receipt means that a majority of brokers has
+//! the message on disk.
+//!
+//! ```no_run
+//! use quorate::{Client, Message, MessageId};
+//!
+//! # async fn shop() -> quorate::Result<()> {
+//! let client = Client::from_env().await?;
+//! client.admin().create_topic("orders").if_not_exists().await?;
+//!
+//! // With an id, publishing the message again stores no duplicate.
+//! let order = Message::new("3 apples").key("ann").id(MessageId::hash("order-1"));
+//! let receipt = client.publish("orders", order).await?;
+//! println!("stored at {:?}", receipt.offset);
+//!
+//! let mut billing = client.group("billing").topics(["orders"]).await?;
+//! while let Some(order) = billing.next().await {
+//!     let order = order?;
+//!     println!("{:?}", order.text());
+//!     order.ack();
+//! }
+//! # Ok(()) }
+//! ```
+//!
+//! `quorate dev -- cargo run` runs such a program against a cluster of its own.
+//!
+//! # Where to begin
+//!
+//! | to | use |
+//! |---|---|
+//! | connect | [`Client`], which is cheap to clone |
+//! | publish | a [`Message`], and get its [`Receipt`]; a [`Producer`] for many; a [`Spool`] to keep them through an outage |
+//! | read a topic | a [`Subscription`], which returns each [`Record`]; a [`Table`] for the newest value of each key |
+//! | share work between processes | a [`Group`], whose [`GroupRecord`] you answer, or whose handler may [`Reject`] a record |
+//! | manage topics, groups and brokers | the module [`admin`] |
+//! | handle a failure | [`Error`], which says whether the call has taken effect |
+//!
+//! Most other types are builders that a call returns. Set what you need, and await them.
+//! The [`guide`] has the configuration, the guarantees and the Cargo features.
 
-#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
-mod admin;
+/// Configuration, guarantees and Cargo features.
+///
+#[doc = include_str!("../README.md")]
+pub mod guide {}
+
+pub mod admin;
 mod caller;
 mod client;
 mod client_handle;
@@ -33,16 +75,18 @@ mod text;
 mod timeouts;
 mod topology;
 
+// The paths that these had up to version 0.8.
+#[doc(hidden)]
 pub use admin::{
-    AccessRule, AccessRules, AccessTest, Admin, Alarm, AlterTopic, AlteredTopic, AsideRecord,
-    AsideRecords, BalanceReport, BalanceSettings, BalanceStep, Broker, BrokerBalance, BrokerState,
-    BrokerStatus, ChangeAccess, ChangeCluster, Cluster, ClusterChanged, ClusterHealth,
-    ClusterMember, ClusterStatus, ConfigureGroup, ConfiguredGroup, CreateJoinToken, CreateTopic,
-    CreatedTopic, DeadLetterSummary, DebugReport, DeleteRecords, DeleteTopic, DeletedRecords,
-    GatewayTokenKind, GatewayTokenSummary, GroupDescription, GroupMember, GroupPartition,
-    GroupPause, GroupSummary, HistoryEntry, Job, JobCounts, JobCursor, JobHolder, JobPage,
-    JobQuery, JobState, JoinTokenSummary, JoinedBroker, JoinedCluster, MetadataStatus,
-    MoveProgress, MoveReason, MovedPosition, NewGatewayToken, NewJoinToken, Partial,
+    AccessRule, AccessRules, AccessTest, Admin, Alarm, AlterTopic, AlteredTopic, BalanceReport,
+    BalanceSettings, BalanceStep, Broker, BrokerBalance, BrokerState, BrokerStatus, ChangeAccess,
+    ChangeCluster, Cluster, ClusterChanged, ClusterHealth, ClusterMember, ClusterStatus,
+    ConfigureGroup, ConfiguredGroup, CreateJoinToken, CreateTopic, CreatedTopic, DeadLetterSummary,
+    DebugReport, DeleteRecords, DeleteTopic, DeletedRecords, GatewayTokenKind, GatewayTokenSummary,
+    GroupDescription, GroupMember, GroupPartition, GroupPause, GroupSummary, HistoryEntry, Job,
+    JobCounts, JobCursor, JobHolder, JobPage, JobQuery, JobState, JoinTokenSummary, JoinedBroker,
+    JoinedCluster, MetadataStatus, MoveProgress, MoveReason, MovedPosition, NewGatewayToken,
+    NewJoinToken, ParkedRecord as AsideRecord, ParkedRecords as AsideRecords, Partial,
     PartitionCounts, PartitionDescription, PartitionHealth, ProducerName, Quota, QuotaReport,
     QuotaUse, RecordAddress, RedriveDeadLetters, ResetCounts, ResetGroup, Revocation,
     RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota, TopicDescription, TopicQuota,
@@ -80,7 +124,7 @@ pub use event::inherited::InheritedSetting;
 pub use event::{Event, Events, QuotaLimit};
 pub use group::{
     BatchWait, Group, GroupRecord, HandlerRecord, JoinGroup, LoanReceipt, PartitionChange,
-    PartitionNotice, PartitionNotices, RecordPlace, SettleRecords, SettledRecords,
+    PartitionNotice, PartitionNotices, RecordPlace, Reject, SettleRecords, SettledRecords,
 };
 pub use message::{Message, MessageRef};
 pub use pool::State;

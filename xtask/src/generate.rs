@@ -98,6 +98,11 @@ pub(crate) const DECISIONS: &[Task<fn() -> Result>] = &[
         },
     },
     Task {
+        name: "sizes",
+        about: "the table in docs/clients/c.md, from three optimised builds of the C library",
+        action: || task::run(&mut task::python("packaging/library_sizes.py table")),
+    },
+    Task {
         name: "api",
         about: "xtask/api/released, which gains the present API; only for a release",
         action: api::renew,

@@ -34,10 +34,12 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let plain_ack_latency_us = plain_acks(context).await?;
     (context.environment.on_progress)(RunProgress::Started("publishing to a compacted topic"));
     let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
-    let published: u64 = {
-        let published = measured.outcome.published.iter();
-        published.map(|producer| producer.acked.count()).sum()
-    };
+    // Each producer begins with the first key.
+    let published = measured.outcome.published.iter();
+    let published = published
+        .map(|producer| producer.acked.count())
+        .max()
+        .unwrap_or(0);
     let mut found = results::compute(context.params, measured)?;
     let client = context.environment.client;
     (context.environment.on_progress)(RunProgress::Started("waiting for compaction"));

@@ -104,6 +104,11 @@ fn close_ends_calls_of_other_threads() {
 }
 
 #[quorate_tests::test]
+fn calls_keep_their_timeouts_while_other_threads_wait() {
+    run_sanitized("waiting");
+}
+
+#[quorate_tests::test]
 fn forked_child_connects_but_cannot_use_parents_handles() {
     // Only the plain program forks beside a busy thread, which may lock a sanitiser's allocator.
     run_program("forking", &["-DFORK_BESIDE_BUSY_THREAD"]);

@@ -4,7 +4,8 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::{AsideRecords, ConfigureGroup, ConfiguredGroup, RecordAddress};
+use quorate::admin::ParkedRecords;
+use quorate::{ConfigureGroup, ConfiguredGroup, RecordAddress};
 use quorate_json::{
     AsideView, ConfiguredGroupView, DropView, GroupDetailsView, GroupListView, RedriveView,
 };
@@ -168,7 +169,7 @@ pub(super) struct ParkedQuery {
     /// Only the records after this one: TOPIC/PARTITION@OFFSET.
     after: Option<String>,
     /// The maximum number of records in the page.
-    #[cfg_attr(test, schemars(range(min = 1, max = AsideRecords::PAGE_MAX), extend("default" = AsideRecords::PAGE_MAX)))]
+    #[cfg_attr(test, schemars(range(min = 1, max = ParkedRecords::PAGE_MAX), extend("default" = ParkedRecords::PAGE_MAX)))]
     limit: Option<usize>,
 }
 
@@ -197,10 +198,10 @@ async fn list_parked(
         .after
         .map(|after| address("after", &after))
         .transpose()?;
-    let limit = wanted.limit.unwrap_or(AsideRecords::PAGE_MAX);
+    let limit = wanted.limit.unwrap_or(ParkedRecords::PAGE_MAX);
     let admin = app.admin_for(&caller);
     let parked = admin
-        .list_aside_page(&group, topic, after.as_ref(), limit)
+        .list_parked_page(&group, topic, after.as_ref(), limit)
         .await?;
     Ok(JsonResponse::new(AsideView::new(&group, &parked)))
 }
@@ -234,7 +235,7 @@ async fn drop_parked(
         )?;
         records.push(record);
     }
-    let records = app.admin_for(&caller).drop_aside(&group, &records).await?;
+    let records = app.admin_for(&caller).drop_parked(&group, &records).await?;
     Ok(JsonResponse::new(DropView {
         name: &group,
         records,
@@ -337,7 +338,7 @@ async fn redrive(
             return Err(Problem::invalid(detail));
         }
         (true, _) => redrive_letters(&app, &caller, &group, dry_run).await?,
-        (false, true) => admin.count_aside(&group, topic).await?,
+        (false, true) => admin.count_parked(&group, topic).await?,
         (false, false) => admin.redrive_group(&group, topic).await?,
     };
     Ok(JsonResponse::new(RedriveView::new(

@@ -1,10 +1,13 @@
 //! Consumer groups.
 
+use quorate::admin::ParkedRecords;
 use quorate::{
-    AsideRecords, ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, MemberId,
-    MovedPosition, Partial,
+    ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, MemberId, MovedPosition,
+    Partial,
 };
 use serde::Serialize;
+
+use crate::group_partition::PartitionFields;
 
 use crate::group_status::{DeadLettersView, PauseView};
 
@@ -115,8 +118,9 @@ pub struct OwnedPartitionView {
 }
 
 /// The position of a consumer group in a partition.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(into = "PartitionFields")]
 pub struct GroupPartitionView {
     /// The topic.
     pub topic: String,
@@ -333,6 +337,26 @@ impl From<&GroupDescription> for GroupDescriptionView {
     }
 }
 
+impl From<GroupPartitionView> for PartitionFields {
+    fn from(view: GroupPartitionView) -> Self {
+        Self {
+            topic: view.topic,
+            partition: view.partition,
+            position: view.committed,
+            committed: view.committed,
+            tail: view.tail,
+            lag: view.lag,
+            waiting: view.waiting,
+            running: view.running,
+            delayed: view.delayed,
+            lag_seconds: view.lag_seconds,
+            member: view.member,
+            parked: view.aside,
+            aside: view.aside,
+        }
+    }
+}
+
 impl From<&GroupPartition> for GroupPartitionView {
     fn from(at: &GroupPartition) -> Self {
         Self {
@@ -364,7 +388,7 @@ impl<'a> From<&'a ConfiguredGroup> for ConfiguredGroupView<'a> {
 impl<'a> AsideView<'a> {
     /// The records that a group has parked.
     #[must_use]
-    pub fn new(name: &'a str, parked: &'a AsideRecords) -> Self {
+    pub fn new(name: &'a str, parked: &'a ParkedRecords) -> Self {
         let records = parked.records.iter().map(|record| AsideRecordView {
             topic: &record.topic,
             partition: record.partition.get(),

@@ -17,6 +17,7 @@ mod event;
 mod group;
 mod group_details;
 mod group_move;
+mod group_partition;
 mod group_status;
 mod job;
 mod outcome;

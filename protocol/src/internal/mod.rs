@@ -10,7 +10,7 @@ mod fields;
 mod hex;
 mod id_hasher;
 pub mod levels;
-mod retries;
+pub(crate) mod retries;
 mod shell;
 mod split_mix;
 mod token_bucket;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use crate::internal::millis;
-use crate::retry_wait;
+use crate::internal::backoff::doubled;
+use crate::internal::durations::millis;
 
 /// From this many failures on, a record takes turns with the others.
 pub const FAILURES_BEFORE_TURNS: u32 = 4;
@@ -15,6 +15,15 @@ pub const FAILURES_BEFORE_TURNS: u32 = 4;
 pub const CRASH_REASON: &str = "the member ended while it handled the record";
 /// After so many failures, the shortest backoff of 1 ms has doubled to its limit.
 const FAILURES_TO_LONGEST_BACKOFF: u32 = 17;
+
+/// The longest wait before a record is redelivered, unless the backoff of the group is longer.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// The wait before the next attempt, after this many have failed: `backoff`, which doubles each
+/// time.
+pub fn retry_wait(backoff: Duration, failed: u32) -> Duration {
+    doubled(backoff, failed.saturating_sub(1), BACKOFF_MAX.max(backoff))
+}
 
 /// Whether a delay is the backoff after some number of failures. `first` is that after one.
 #[must_use]

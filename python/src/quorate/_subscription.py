@@ -115,15 +115,23 @@ class Subscription(ClientResource):
 
     async def seek(self, start: _options.Position) -> None:
         """Continues at another position in every partition: `earliest`, `latest`, `offset:N`,
-        `time:T`, `last:N` or a time. If the task is cancelled, the subscription still moves."""
+        `time:T`, `last:N` or a time. If the task is cancelled, the subscription still moves.
+        If a partition refuses the position, all continue where they were."""
         await self._seek(start, self._prefetched)
 
     async def _seek(self, start: _options.Position, prefetched: list[Record]) -> None:
         await self._ensure_open()
         text = _arguments.text(_options.position(start), "start")
         seeking = Call(quick.quorate_consumer_seek, self._check(), text)
+        dropped = prefetched.copy()
         prefetched.clear()
-        await seeking
+
+        try:
+            await seeking
+        except _errors.Error as error:
+            if error.outcome == "not_applied":
+                prefetched.extend(dropped)
+            raise
 
     async def position(self) -> SubscriptionPosition:
         """The position after the records that the program has taken, for `Client.subscribe`.

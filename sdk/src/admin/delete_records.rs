@@ -4,9 +4,11 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 
 use quorate_protocol::{
-    DeleteRecords as DeleteRecordsBody, ErrorCode, Offset, PartitionId, RecordsDeleted, rpc,
+    DeleteRecords as DeleteRecordsBody, ErrorCode, Offset, Outcome, PartitionId, RecordsDeleted,
+    rpc,
 };
 
+use crate::admin::group_changes::partly;
 use crate::admin::{Admin, valid};
 use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
@@ -87,8 +89,27 @@ impl DeleteRecords {
             before: self.before.to_wire(core.clock.wall_micros()),
             dry_run: self.dry_run,
         };
-        let answers: Vec<RecordsDeleted> =
-            self.admin.ask_all(rpc::DELETE_RECORDS, &request).await?;
+
+        // The brokers delete one after another, so a refusal has to come before the first does.
+        let may_be_partial = wanted.len() > 1 && !self.dry_run;
+        if may_be_partial {
+            let preview = DeleteRecordsBody {
+                dry_run: true,
+                ..request.clone()
+            };
+            let checked = self.admin.ask_all(rpc::DELETE_RECORDS, &preview).await;
+            checked.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+        }
+        let failed = |error| {
+            if may_be_partial {
+                partly(error, true, "records perhaps deleted in other partitions")
+            } else {
+                error
+            }
+        };
+
+        let answers = self.admin.ask_all(rpc::DELETE_RECORDS, &request).await;
+        let answers: Vec<RecordsDeleted> = answers.map_err(failed)?;
         let ranges = answers.iter().flat_map(|answer| answer.ranges.iter());
         let deleted = ranges.map(|range| DeletedRecords {
             partition: range.partition,
@@ -102,7 +123,7 @@ impl DeleteRecords {
         let has = |partition: u32| deleted.iter().any(|at| at.partition.get() == partition);
         if let Some(missing) = wanted.into_iter().find(|partition| !has(*partition)) {
             let message = format!("partition {missing} has no leader now: repeat the request");
-            return Err(Error::new(ErrorCode::LEADER_UNKNOWN, message));
+            return Err(failed(Error::new(ErrorCode::LEADER_UNKNOWN, message)));
         }
         Ok(deleted)
     }

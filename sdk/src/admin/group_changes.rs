@@ -36,7 +36,7 @@ impl Admin {
     /// # Errors
     /// There is no such group, no broker answers within `client.request_timeout_ms`, a partition
     /// has no leader, or this client is not authorized.
-    pub async fn count_aside(&self, name: &str, topic: Option<&str>) -> Result<u64> {
+    pub async fn count_parked(&self, name: &str, topic: Option<&str>) -> Result<u64> {
         self.redrive(name, topic, true).await
     }
 

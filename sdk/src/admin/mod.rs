@@ -1,4 +1,7 @@
 //! Administration: topics, consumer groups, access rules, join tokens, and the cluster.
+//!
+//! Each call begins at [`Admin`], which [`Client::admin`](crate::Client::admin) returns. The other
+//! types are the builders and results of its calls.
 
 mod access;
 mod alter_topic;
@@ -10,6 +13,7 @@ mod debug_report;
 mod dedup_window;
 mod delete_records;
 mod description;
+mod earlier_names;
 mod gateway_tokens;
 mod group_changes;
 mod group_moves;
@@ -38,6 +42,7 @@ pub use balance::{
     BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, MoveProgress, MoveReason,
     SetBalancing,
 };
+#[doc(hidden)]
 pub use clients::{ClientQuery, ClientReport};
 pub use cluster::{
     Alarm, BrokerState, BrokerStatus, ChangeCluster, ClusterChanged, ClusterHealth, ClusterStatus,
@@ -59,7 +64,7 @@ pub use jobs::{Job, JobCursor, JobHolder, JobPage, JobQuery, JobState};
 pub use join::{
     ClusterMember, CreateJoinToken, JoinTokenSummary, JoinedBroker, JoinedCluster, NewJoinToken,
 };
-pub use parked::{AsideRecord, AsideRecords, RecordAddress};
+pub use parked::{ParkedRecord, ParkedRecords, RecordAddress};
 pub use producer_names::ProducerName;
 pub use quotas::{Quota, QuotaReport, QuotaUse, SetQuota};
 pub use revocations::{Revocation, RevocationReport, Revoke};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     AsideList, Bounded, BrokerId, DropParked, ErrorCode, ListAside, ListParked, Offset, ParkedList,
-    ParkedRecord, PartitionCursor, PartitionId, Text, TopicName, rpc,
+    PartitionCursor, PartitionId, Text, TopicName, rpc,
 };
 
 use crate::admin::Admin;
@@ -22,16 +22,16 @@ use crate::group::group_name;
 /// The records that a consumer group has parked and that are still in their topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct AsideRecords {
+pub struct ParkedRecords {
     /// One page of them, ordered by topic, partition and offset.
-    pub records: Vec<AsideRecord>,
+    pub records: Vec<ParkedRecord>,
     /// The total number, on all pages.
     pub total: u64,
     /// If there are more: the record after which the next page begins.
     pub next: Option<RecordAddress>,
 }
 
-impl AsideRecords {
+impl ParkedRecords {
     /// The maximum number of records of a page.
     pub const PAGE_MAX: usize = 1_024;
 }
@@ -39,7 +39,7 @@ impl AsideRecords {
 /// A record that a consumer group has parked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub struct AsideRecord {
+pub struct ParkedRecord {
     /// The topic.
     pub topic: String,
     /// The partition.
@@ -53,7 +53,7 @@ pub struct AsideRecord {
     pub reason: Option<String>,
 }
 
-impl AsideRecord {
+impl ParkedRecord {
     /// Where it is.
     #[must_use]
     pub fn address(&self) -> RecordAddress {
@@ -122,30 +122,30 @@ impl Admin {
     /// There is no such group or topic, no broker answers within `client.request_timeout_ms`, a
     /// partition that the group may have consumed has no leader within 3 s, or this client is not
     /// authorized.
-    pub async fn list_aside(&self, name: &str, topic: Option<&str>) -> Result<AsideRecords> {
-        self.list_aside_page(name, topic, None, AsideRecords::PAGE_MAX)
+    pub async fn list_parked(&self, name: &str, topic: Option<&str>) -> Result<ParkedRecords> {
+        self.list_parked_page(name, topic, None, ParkedRecords::PAGE_MAX)
             .await
     }
 
-    /// Like [`Self::list_aside`], with up to `limit` records after a given one, such as
-    /// [`AsideRecords::next`].
+    /// Like [`Self::list_parked`], with up to `limit` records after a given one, such as
+    /// [`ParkedRecords::next`].
     ///
     /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// As for [`Self::list_aside`]; `limit` is not between 1 and 1,024; or the records are beyond
+    /// As for [`Self::list_parked`]; `limit` is not between 1 and 1,024; or the records are beyond
     /// the first 1,024 of a broker of version 0.2.
-    pub async fn list_aside_page(
+    pub async fn list_parked_page(
         &self,
         name: &str,
         topic: Option<&str>,
         after: Option<&RecordAddress>,
         limit: usize,
-    ) -> Result<AsideRecords> {
-        if !(1..=AsideRecords::PAGE_MAX).contains(&limit) {
+    ) -> Result<ParkedRecords> {
+        if !(1..=ParkedRecords::PAGE_MAX).contains(&limit) {
             let message = format!(
                 "the limit {limit} is not between 1 and {}",
-                AsideRecords::PAGE_MAX
+                ParkedRecords::PAGE_MAX
             );
             return Err(Error::invalid(message));
         }
@@ -164,14 +164,14 @@ impl Admin {
         survey: Arc<Survey>,
         request: &ListParked,
         limit: usize,
-    ) -> Result<AsideRecords> {
+    ) -> Result<ParkedRecords> {
         let mut records = Vec::new();
         let mut total = 0;
         let mut ends = Vec::new();
         for link in &survey.links {
             let list = self.parked_at(link, request).await?;
             total += list.total;
-            records.extend(list.records.iter().map(|record| AsideRecord {
+            records.extend(list.records.iter().map(|record| ParkedRecord {
                 topic: record.at.topic.to_string(),
                 partition: record.at.partition,
                 offset: record.offset,
@@ -182,7 +182,7 @@ impl Admin {
                 records
                     .last()
                     .filter(|_| list.more)
-                    .map(AsideRecord::address),
+                    .map(ParkedRecord::address),
             );
         }
         records.sort_unstable();
@@ -191,8 +191,8 @@ impl Admin {
         records.retain(|record| end.as_ref().is_none_or(|end| record.address() <= *end));
         let more = end.is_some() || records.len() > limit;
         records.truncate(limit);
-        Ok(AsideRecords {
-            next: records.last().filter(|_| more).map(AsideRecord::address),
+        Ok(ParkedRecords {
+            next: records.last().filter(|_| more).map(ParkedRecord::address),
             records,
             total,
         })
@@ -215,11 +215,13 @@ impl Admin {
                 "lists only the first 1,024 parked records",
             ));
         }
-        let records = records.into_iter().map(|(at, offset)| ParkedRecord {
-            at,
-            offset,
-            failure: None,
-        });
+        let records = records
+            .into_iter()
+            .map(|(at, offset)| quorate_protocol::ParkedRecord {
+                at,
+                offset,
+                failure: None,
+            });
         let records = Bounded::clipped(records);
         Ok(ParkedList {
             records,
@@ -238,7 +240,7 @@ impl Admin {
     /// ([`PreconditionFailed`](crate::ErrorKind::PreconditionFailed)), there is no such group,
     /// topic or partition, a partition has no leader, or this client is not authorized. All records
     /// are checked before the first is dropped; a later failure says how many were.
-    pub async fn drop_aside(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {
+    pub async fn drop_parked(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {
         let mut requests = self.drop_requests(name, records).await?;
         for (broker, request) in &requests {
             let checked = self.change_at(*broker, rpc::DROP_PARKED, request).await;
@@ -287,7 +289,7 @@ impl Admin {
                 if !link.knows_failing_jobs {
                     return Err(earlier_version(link, "cannot drop records"));
                 }
-                for offsets in Vec::from_iter(offsets).chunks(AsideRecords::PAGE_MAX) {
+                for offsets in Vec::from_iter(offsets).chunks(ParkedRecords::PAGE_MAX) {
                     let topic = scope.topic.clone();
                     let request = DropParked {
                         name: scope.name.clone(),

@@ -417,6 +417,8 @@ fn server(text: &str) -> Result<String, String> {
     }
     let bare_v6 = text.matches(':').count() > 1 && !text.starts_with('[');
     let (host, port) = if bare_v6 {
+        let (address, _zone) = text.split_once('%').unwrap_or((text, ""));
+        address.parse::<std::net::Ipv6Addr>().map_err(|_| wrong())?;
         return Ok(format!("[{text}]:{PORT_DEFAULT}"));
     } else if text.ends_with(']') {
         (text, None)
@@ -437,6 +439,13 @@ fn server(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_ipv6_address_has_several_colons() {
+        assert_eq!(server("fe80::1%eth0").unwrap(), "[fe80::1%eth0]:4747");
+        let refusal = server("host:7101:7102").unwrap_err();
+        assert!(refusal.contains("is not a server address"), "{refusal}");
+    }
 
     #[test]
     fn server_is_read_without_scheme_or_port() {

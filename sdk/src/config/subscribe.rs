@@ -110,7 +110,7 @@ impl SubscribeOptions {
         OptionKey::new(
             "prefetch_bytes",
             "4MiB",
-            "bytes that are received before the program asks for them",
+            "bytes that are received before the program asks for them, from 64KiB to 1GiB",
         ),
         OptionKey::new(
             "on_truncated",

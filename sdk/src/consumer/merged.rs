@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use quorate_protocol::{PartitionId, TopicId};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -147,10 +149,11 @@ impl MergedPartitions {
 
     /// Waits until brokers have accepted every partition that was added.
     pub(super) async fn started(&mut self) -> Result<()> {
-        for starting in std::mem::take(&mut self.starting) {
-            starting
-                .await
-                .map_err(|_| Error::closed("subscription"))??;
+        // Together, so that a silent partition does not hide the refusal of another.
+        let starting = std::mem::take(&mut self.starting).into_iter();
+        let mut starting: FuturesUnordered<_> = starting.collect();
+        while let Some(started) = starting.next().await {
+            started.map_err(|_| Error::closed("subscription"))??;
         }
         Ok(())
     }

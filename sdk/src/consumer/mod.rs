@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
-use quorate_protocol::{ErrorCode, Offset, PartitionId, TopicInfo};
+use quorate_protocol::{ErrorCode, Offset, Outcome, PartitionId, TopicInfo};
 
 use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
@@ -328,16 +328,50 @@ impl Subscription {
     /// If this future is dropped, the subscription still continues from the new position.
     ///
     /// # Errors
-    /// A partition refused the new start, or did not answer within `client.request_timeout_ms`; in
-    /// the second case the client continues asking.
+    /// A partition refused the new start: then all partitions continue where they were. Or one did
+    /// not answer within `client.request_timeout_ms`: then the outcome is unknown, and the client
+    /// goes on asking for the new position.
     pub async fn seek(&mut self, start: Start) -> Result<()> {
+        if self.merged.cancelled().is_none() {
+            return Err(Error::closed("subscription"));
+        }
+        let (earlier_start, earlier_offsets) = (self.merged.options.from, self.known_position());
+
+        self.restart_at(start, BTreeMap::new());
+        match self.wait_until_accepted().await {
+            Err(late) if late.code() == ErrorCode::TIMEOUT => Err(late
+                .with_outcome(Outcome::Unknown)
+                .with_help("the subscription continues at the new position once a broker answers")),
+            Err(refusal) => {
+                self.restart_at(earlier_start, earlier_offsets);
+                Err(refusal)
+            }
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// Leaves out the partitions whose start no broker has resolved yet.
+    fn known_position(&self) -> BTreeMap<PartitionId, Offset> {
+        let mut known = self.merged.options.positions.clone();
+        let position = self.position();
+        let started = self.merged.readers.iter();
+        let started = started.filter(|reader| reader.position().is_some());
+        known.extend(started.filter_map(|reader| {
+            let id = reader.queue.id;
+            Some((id, *position.get(&id)?))
+        }));
+        known
+    }
+
+    /// `start` applies to the partitions that `offsets` lacks.
+    fn restart_at(&mut self, start: Start, offsets: BTreeMap<PartitionId, Offset>) {
         self.merged.options.from = start;
-        self.merged.options.positions.clear();
+        self.merged.options.positions = offsets;
+
         let readers = self.merged.readers.iter();
         let partitions: Vec<_> = readers.map(|reader| reader.queue.id).collect();
         self.merged.restart();
         self.follow(&partitions);
-        self.wait_until_accepted().await
     }
 
     /// Ends the subscription. Records that were received and not returned are dropped. May be

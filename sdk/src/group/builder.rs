@@ -20,6 +20,7 @@ use crate::consumer::time_slice::TimeSlice;
 use crate::core::Hedging;
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
+use crate::group::join_progress::{JoinProgress, other_brokers};
 use crate::group::member::{MemberIdentity, MemberStream};
 use crate::group::name::group_name;
 use crate::group::record::ImplicitAck;
@@ -235,7 +236,8 @@ impl JoinGroup {
 
         let cancel = CancellationToken::new();
         let leave = CancellationToken::new();
-        let (decided, mut decision) = watch::channel(false);
+        let brokers = core.pool.brokers().into_iter().map(|broker| broker.id);
+        let (joining, mut progress) = watch::channel(JoinProgress::asking(brokers));
         let template = MemberStream {
             assigned: Arc::clone(&assigned),
             identity: MemberIdentity {
@@ -248,7 +250,7 @@ impl JoinGroup {
             broker: quorate_protocol::BrokerId::new(0),
             cancel: cancel.clone(),
             leave: leave.clone(),
-            decided,
+            joining,
             expects_all: true,
         };
 
@@ -282,7 +284,7 @@ impl JoinGroup {
         let limit = core.options.client.request_timeout;
         let decided = async {
             // The sender lives as long as the member's tasks, which do not end before.
-            let _ = decision.wait_for(|decided| *decided).await;
+            let _ = progress.wait_for(|progress| progress.is_decided).await;
             group.fail_if_ended()
         };
         let joined = core.executor.timeout(limit, decided).await;
@@ -290,6 +292,7 @@ impl JoinGroup {
             let message = format!("no broker accepted the member within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))
         })?;
+        other_brokers(&core, &mut progress).await;
 
         warn_of_missing_topics(&group);
         Ok(group)

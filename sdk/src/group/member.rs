@@ -41,6 +41,7 @@ use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
 use crate::group::heartbeats::{PINGS_PER_SESSION, UnansweredPings};
+use crate::group::join_progress::JoinProgress;
 use crate::runtime::random::random;
 use crate::timeouts::retry::{RETRY_MIN, Retry};
 
@@ -69,8 +70,7 @@ pub(super) struct MemberStream {
     pub(super) cancel: CancellationToken,
     /// Cancelled before `cancel` if a named member is to release its partitions.
     pub(super) leave: CancellationToken,
-    /// Set once a broker has accepted the member, or has refused it for good.
-    pub(super) decided: watch::Sender<bool>,
+    pub(super) joining: watch::Sender<JoinProgress>,
     /// False once the group's settings were changed while the member ran: it continues with the new
     /// ones.
     pub(super) expects_all: bool,
@@ -177,17 +177,19 @@ impl MemberStream {
 
             // The settings matched when the member first joined, so the group was changed since.
             // The member tries once more, expecting only the settings that cannot change.
-            let was_changed = error.code() == ErrorCode::ALREADY_EXISTS && *self.decided.borrow();
+            let was_changed =
+                error.code() == ErrorCode::ALREADY_EXISTS && self.joining.borrow().is_decided;
             if was_changed && take(&mut self.expects_all) {
                 continue;
             }
             if is_final(&error) && !core.pool.may_recover(&error) {
                 let error = error.at(format_args!("group {}", self.assigned.name));
                 self.assigned.fail(error);
-                self.decided.send_replace(true);
+                self.note(JoinProgress::note_decision);
                 return;
             }
 
+            self.note(JoinProgress::note_failure);
             tracing::debug!(group = self.assigned.name, broker = %self.broker, %error, "member disconnected");
             let lasted = core.clock.monotonic().saturating_sub(since);
             retry.ended(lasted > self.assigned.options.session_timeout, lasted);
@@ -203,6 +205,11 @@ impl MemberStream {
                 }
             }
         }
+    }
+
+    fn note(&self, step: fn(&mut JoinProgress, BrokerId)) {
+        self.joining
+            .send_modify(|joining| step(joining, self.broker));
     }
 
     async fn connect(&self) -> StreamEnd {
@@ -221,6 +228,7 @@ impl MemberStream {
             Err(rejected) => return rejected.error.into(),
         };
 
+        self.note(JoinProgress::note_opened);
         let served = self.serve(&mut guard.stream).await;
         guard.has_left = served.as_ref().err().is_none_or(is_final);
         served.map_or_else(StreamEnd::from, |()| StreamEnd::Left)
@@ -479,7 +487,7 @@ impl MemberStream {
         if let Some(sent) = schedule.joined_at.take() {
             self.assigned.confirm_session(self.broker, sent);
         }
-        self.decided.send_replace(true);
+        self.note(JoinProgress::note_decision);
         Ok(())
     }
 

@@ -14,6 +14,7 @@ mod circuit_breaker;
 mod crash_guard;
 pub(crate) mod dead_letter;
 mod heartbeats;
+mod join_progress;
 mod lost_answers;
 mod member;
 mod name;
@@ -23,6 +24,7 @@ mod priority;
 mod progress;
 mod queue;
 mod record;
+mod reject;
 mod run;
 mod state;
 mod warning_limit;
@@ -36,6 +38,7 @@ pub use partitioned::notices::{PartitionNotice, PartitionNotices};
 pub use queue::receipt::LoanReceipt;
 pub use queue::settle::{SettleRecords, SettledRecords};
 pub use record::{GroupRecord, HandlerRecord, RecordPlace};
+pub use reject::Reject;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -309,12 +312,32 @@ impl Group {
     /// [`Self::leave`]. Unanswered records are redelivered, and with `group.commit = manual` so are
     /// those acknowledged since the last commit. Takes at most 10 s.
     ///
-    /// Logs a warning if an answer was not stored. To get an error, call [`Self::commit`] first.
+    /// Logs a warning if an answer was not stored. [`Self::try_close`] returns an error too.
     ///
     /// If this future is dropped, closing continues in the background.
     pub async fn close(self) {
         // The failure is logged.
         let _ = self.close_checked(false).await;
+    }
+
+    /// Closes the member as [`Self::close`] does, and says whether its answers are stored.
+    ///
+    /// If this future is dropped, closing continues in the background.
+    ///
+    /// # Errors
+    /// The last answers were not confirmed, so their records may be delivered again.
+    pub async fn try_close(self) -> Result<()> {
+        self.close_checked(false).await
+    }
+
+    /// Leaves the group as [`Self::leave`] does, and says whether the answers are stored.
+    ///
+    /// If this future is dropped, closing continues in the background.
+    ///
+    /// # Errors
+    /// The last answers were not confirmed, so their records may be delivered again.
+    pub async fn try_leave(self) -> Result<()> {
+        self.close_checked(true).await
     }
 
     /// Like [`Self::close`], or with `leave` like [`Self::leave`], also if the future is dropped.

@@ -266,8 +266,8 @@ impl GroupRecord {
         self.answer(Answer::Reject { reason });
     }
 
-    /// Gives the record back without counting an attempt, because the program was cancelled.
-    #[doc(hidden)]
+    /// Gives the record back without counting an attempt, as when the program shuts down before it
+    /// has begun. The record is delivered again at once; in a work queue, to any member.
     pub fn requeue(mut self) {
         let record = Box::new(self.record.clone());
         self.answer(Answer::Requeue { record });

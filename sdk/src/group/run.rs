@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use crate::error::Result;
+use crate::group::reject::{Reject, is_rejection};
 use crate::group::{Group, GroupRecord, HandlerRecord};
 use crate::record::Record;
 use crate::runtime::any_executor::{is_scheduler_blocked, on_any_executor};
@@ -67,13 +68,20 @@ impl Group {
     {
         let handler = |record: GroupRecord| {
             let started = catch_unwind(AssertUnwindSafe(|| handler((*record).clone())));
+            let started = started.map(|handled| handled.map_err(|error| failure_of(&error)));
             handle(record, started.map_err(|panic| panic_reason(&*panic)))
         };
         self.for_each(parallel, stop, handler).await
     }
 
-    /// Like [`Self::run`], but `handler` gets a [`HandlerRecord`], which has the ids for its
-    /// results, and the stored reason of a failure has all sources of the error.
+    /// Calls `handler` for each record, for up to `parallel` records at a time, until `stop` is
+    /// ready. Then it waits for the running handlers.
+    ///
+    /// `Ok` acknowledges the record, and a [`Reject`] gives it up. Another error or a panic counts
+    /// as a failed attempt, which is stored with the error's sources and repeated after a backoff.
+    ///
+    /// Unless the group is a work queue, each partition has one handler at a time. So a topic with
+    /// one partition gets one, whatever `parallel` is. [`Self::run`] says where handlers run.
     ///
     /// If this future is dropped, running handlers are cancelled. Their records are delivered
     /// again, and no attempt is counted.
@@ -103,7 +111,7 @@ impl Group {
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
         let handler = |record: GroupRecord| {
-            let start = || handler(HandlerRecord::of(&record)).map_err(full_reason);
+            let start = || handler(HandlerRecord::of(&record)).map_err(full_failure);
             let started = catch_unwind(AssertUnwindSafe(start));
             handle(record, started.map_err(|panic| panic_reason(&*panic)))
         };
@@ -231,9 +239,16 @@ impl Drop for RunningHandlers {
     }
 }
 
-async fn handle<E: Display + 'static>(
+/// Why a handler has not done its work.
+#[derive(Debug, PartialEq)]
+enum HandlerFailure {
+    Failed(String),
+    Rejected(String),
+}
+
+async fn handle(
     record: GroupRecord,
-    started: Result<impl Future<Output = Result<(), E>>, String>,
+    started: Result<impl Future<Output = Result<(), HandlerFailure>>, String>,
 ) {
     let handled = match started {
         Ok(handled) => handled,
@@ -243,32 +258,37 @@ async fn handle<E: Display + 'static>(
     let caught = poll_fn(|cx| {
         // The handler is not polled again after a panic.
         match catch_unwind(AssertUnwindSafe(|| handled.as_mut().poll(cx))) {
-            Ok(polled) => polled.map_err(|error| error_reason(&error)),
-            Err(panic) => Poll::Ready(Err(panic_reason(&*panic))),
+            Ok(polled) => polled,
+            Err(panic) => Poll::Ready(Err(HandlerFailure::Failed(panic_reason(&*panic)))),
         }
     });
     match caught.await {
         Ok(()) => record.ack(),
-        Err(reason) => record.fail(&reason),
+        Err(HandlerFailure::Failed(reason)) => record.fail(&reason),
+        Err(HandlerFailure::Rejected(reason)) => record.reject(&reason),
     }
 }
 
 /// `Display` gives no access to sources, so only those of known types are added.
-fn error_reason<E: Display + 'static>(error: &E) -> String {
+fn failure_of<E: Display + 'static>(error: &E) -> HandlerFailure {
     let any: &dyn Any = error;
-    let source = match any.downcast_ref::<Box<dyn Error + Send + Sync>>() {
-        Some(boxed) => boxed.source(),
-        None => any.downcast_ref::<std::io::Error>().and_then(Error::source),
+    let source = if let Some(boxed) = any.downcast_ref::<Box<dyn Error + Send + Sync>>() {
+        boxed.source()
+    } else if let Some(reject) = any.downcast_ref::<Reject>() {
+        reject.source()
+    } else {
+        any.downcast_ref::<std::io::Error>().and_then(Error::source)
     };
     with_sources(format!("{error:#}"), source)
 }
 
-fn full_reason(error: impl Into<Box<dyn Error + Send + Sync>>) -> String {
+fn full_failure(error: impl Into<Box<dyn Error + Send + Sync>>) -> HandlerFailure {
     let error = error.into();
     with_sources(error.to_string(), error.source())
 }
 
-fn with_sources(mut reason: String, mut source: Option<&(dyn Error + 'static)>) -> String {
+fn with_sources(mut reason: String, mut source: Option<&(dyn Error + 'static)>) -> HandlerFailure {
+    let is_rejected = is_rejection(source);
     while let Some(cause) = source {
         let text = cause.to_string();
         if !reason.contains(&text) {
@@ -277,7 +297,12 @@ fn with_sources(mut reason: String, mut source: Option<&(dyn Error + 'static)>) 
         }
         source = cause.source();
     }
-    reason
+
+    if is_rejected {
+        HandlerFailure::Rejected(reason)
+    } else {
+        HandlerFailure::Failed(reason)
+    }
 }
 
 fn panic_reason(panic: &(dyn Any + Send)) -> String {
@@ -298,9 +323,26 @@ mod tests {
             .unwrap()
             .into_string()
             .unwrap_err();
-        let expected = format!("{error}: {}", error.utf8_error());
+        let expected = HandlerFailure::Failed(format!("{error}: {}", error.utf8_error()));
         let boxed: Box<dyn Error + Send + Sync> = Box::new(error);
-        assert_eq!(error_reason(&boxed), expected);
-        assert_eq!(error_reason(&std::io::Error::other(boxed)), expected);
+        assert_eq!(failure_of(&boxed), expected);
+        assert_eq!(failure_of(&std::io::Error::other(boxed)), expected);
+    }
+
+    #[test]
+    fn reject_is_found_in_each_wrapper() {
+        let reject = || Reject::new("no order");
+        let boxed = || Box::<dyn Error + Send + Sync>::from(reject());
+
+        for failure in [
+            failure_of(&reject()),
+            failure_of(&boxed()),
+            full_failure(reject()),
+            full_failure(boxed()),
+            // It hides the type of its error, as `anyhow` does.
+            full_failure(std::io::Error::other(reject())),
+        ] {
+            assert_eq!(failure, HandlerFailure::Rejected("no order".to_owned()));
+        }
     }
 }

@@ -35,8 +35,8 @@ use crate::group::owned::{
 use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
+use crate::group::queue::answer_wait::AnswerWait;
 use crate::group::queue::fetch_round::BatchFetch;
-use crate::group::queue::next_job::AnswerWait;
 use crate::group::queue::occupation::Occupation;
 use crate::group::queue::rate::RateMeter;
 use crate::group::warning_limit::WarningLimit;

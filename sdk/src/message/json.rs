@@ -10,6 +10,7 @@ use crate::record::Record;
 
 impl Message {
     /// A message with this value as JSON, and the header `content-type: application/json`.
+    /// Needs the feature `json`.
     ///
     /// # Errors
     /// The value cannot be serialized as JSON, such as a map whose keys are not text.
@@ -21,7 +22,7 @@ impl Message {
 }
 
 impl Record {
-    /// Reads the value as JSON, whatever its headers say.
+    /// Reads the value as JSON, whatever its headers say. Needs the feature `json`.
     ///
     /// # Errors
     /// The value is not JSON, or does not match `T`. The error names the record.

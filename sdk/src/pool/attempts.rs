@@ -166,6 +166,14 @@ impl Pool {
         self.rescheduled.notify_waiters();
     }
 
+    /// Whether there is no connection with this broker, and the last attempt has failed.
+    pub(crate) fn has_failed_to_reach(&self, broker: BrokerId) -> bool {
+        let links = self.links.lock();
+        let target = links.target_of(broker);
+        let has_failed = target.is_some_and(|target| links.schedule.failure(&target).is_some());
+        has_failed && !links.usable().any(|link| link.broker == broker)
+    }
+
     /// Whether this broker has shed the last attempt, while another one reports new leaders by
     /// itself. Asking for them would then only add to the load of a busy cluster.
     pub(crate) fn can_wait_for(&self, broker: BrokerId) -> bool {

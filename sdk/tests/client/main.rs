@@ -36,3 +36,4 @@ mod setup;
 mod subscribe;
 mod topic_details;
 mod warnings;
+mod whole_calls;

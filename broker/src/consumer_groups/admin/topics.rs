@@ -1,4 +1,4 @@
-//! Gives consumer groups positions without a member.
+//! Gives consumer groups positions before a member works on them.
 //!
 //! A group consumes a topic if it has a position in any of its partitions. Lag, alerts and
 //! `release` follow from positions, so each leader adds those that its partition lacks.
@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use quorate_protocol::internal::levels::GROUP_TOPICS_LEVEL;
-use quorate_protocol::{Bounded, ErrorCode, GroupTopicAdded, TopicId};
+use quorate_protocol::{Bounded, ErrorCode, GroupTopicAdded, TopicId, TopicPatterns};
 
 use crate::consumer_groups::admin::work_counts::is_queue;
 use crate::consumer_groups::log::positions::first_offset;
@@ -22,6 +22,9 @@ use crate::partition::{ChangeCursor, Partition};
 const ELECTION_WAIT: Duration = Duration::from_secs(1);
 /// The further wait before a topic is tried again, as when one of its partitions has no leader.
 const RETRY_WAIT: Duration = Duration::from_secs(4);
+/// How long a join waits for new positions. A partition without a majority must not keep a member
+/// from the others.
+const JOIN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl ConsumerGroups {
     /// Gives a group a position in each partition of a topic that this broker leads.
@@ -45,6 +48,38 @@ impl ConsumerGroups {
             changed: self.add_positions(group, &led).await?,
             partitions: Bounded::clipped(led.iter().map(|partition| partition.spec().partition)),
         })
+    }
+
+    /// Stores the positions that a joining member needs here, so that a request which follows the
+    /// join finds them. One that is not stored now comes with the member's assignment.
+    pub(in crate::consumer_groups) async fn add_first_positions(
+        &self,
+        group: &Arc<ConsumerGroup>,
+        topics: &TopicPatterns,
+    ) {
+        let parts = &self.shared.parts;
+        let topology = parts.metadata.topology();
+        let topics = topology.topics_matching(topics.as_slice().iter().map(String::as_str));
+        let new: Vec<_> = topics
+            .into_iter()
+            .filter(|topic| !(is_queue(group) && topic.settings.is_compacted()))
+            .flat_map(|topic| &topic.partitions)
+            .filter_map(|assignment| parts.partitions.by_group(assignment.group))
+            .filter(|partition| partition.is_ready_leader() && !partition.is_read_only())
+            .filter(|partition| partition.cursors().read().get(group.id).is_none())
+            .collect();
+        if new.is_empty() {
+            return;
+        }
+
+        let writes = join_all(new.iter().map(|one| self.add_position(group, one)));
+        let written = tokio::time::timeout(JOIN_WAIT_MAX, writes).await;
+        if !written.is_ok_and(|written| written.iter().all(Result::is_ok)) {
+            tracing::debug!(
+                group = group.name,
+                "a member joins before all positions are stored"
+            );
+        }
     }
 
     /// Returns whether a position was missing.

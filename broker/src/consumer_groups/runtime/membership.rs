@@ -78,6 +78,7 @@ impl ConsumerGroups {
             self.refuse_compacted(&topics)?;
         }
         self.refuse_full_partitions(&group, &topics)?;
+        self.add_first_positions(&group, &topics).await;
 
         let profile = MemberProfile {
             principal: principal.clone(),

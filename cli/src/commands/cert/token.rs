@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
     /// Role that the token grants: client, admin, gateway or broker
     #[arg(long, value_name = "ROLE", default_value = "client")]
     role: Role,
-    /// Name of the client, administrator or gateway; the cluster assigns broker names
+    /// Name of the client, administrator or gateway, in lower case; the cluster assigns broker names
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// How long the token is valid, up to 7d
@@ -72,6 +72,10 @@ impl Arguments {
                     Failure::usage("the cluster chooses the names of its brokers")
                         .with_help("leave out --name"),
                 );
+            }
+            (_, Some(name)) if name.contains(|letter: char| letter.is_ascii_uppercase()) => {
+                let help = format!("use --name {}", name.to_ascii_lowercase().escape_debug());
+                return Err(Failure::usage("names are in lower case").with_help(help));
             }
             (role, Some(name)) => format!("{role}/{name}"),
             (_, None) => {

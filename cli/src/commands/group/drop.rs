@@ -40,7 +40,7 @@ async fn drop_records(
         let admin = client.admin();
         let effects = admin.effects_of_drop(name, &arguments.records).await;
         output.confirm_effects(&effects, "drop the messages?", arguments.yes)?;
-        Ok(admin.drop_aside(name, &arguments.records).await?)
+        Ok(admin.drop_parked(name, &arguments.records).await?)
     };
     let records = settings.with_client(work).await?;
     if output.is_json() {

@@ -2,7 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use quorate::{Admin, AsideRecords, RecordAddress};
+use quorate::admin::ParkedRecords;
+use quorate::{Admin, RecordAddress};
 use quorate_json::AsideView;
 
 use crate::client::settings::{ConnectionOptions, Settings};
@@ -39,15 +40,15 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 async fn pages(
     admin: &Admin,
     arguments: &Arguments,
-) -> Result<(AsideRecords, Option<quorate::Error>), Failure> {
+) -> Result<(ParkedRecords, Option<quorate::Error>), Failure> {
     let name = arguments.name.as_str();
     let topic = arguments.topic.as_deref();
     let wanted = arguments.limit.map_or(usize::MAX, NonZeroUsize::get);
-    let limit = |listed: usize| (wanted - listed).min(AsideRecords::PAGE_MAX);
-    let first = admin.list_aside_page(name, topic, arguments.after.as_ref(), limit(0));
+    let limit = |listed: usize| (wanted - listed).min(ParkedRecords::PAGE_MAX);
+    let first = admin.list_parked_page(name, topic, arguments.after.as_ref(), limit(0));
     let mut all = first.await?;
     while all.next.is_some() && all.records.len() < wanted {
-        let page = admin.list_aside_page(name, topic, all.next.as_ref(), limit(all.records.len()));
+        let page = admin.list_parked_page(name, topic, all.next.as_ref(), limit(all.records.len()));
         match page.await {
             Ok(page) => {
                 all.records.extend(page.records);

@@ -48,7 +48,7 @@ async fn redrive(
         let records = match (arguments.dead_letters, arguments.dry_run) {
             (true, true) => return Ok(letters.dry_run().await?),
             (true, false) => return Ok(letters.await?),
-            (false, true) => admin.count_aside(name, topic).await?,
+            (false, true) => admin.count_parked(name, topic).await?,
             (false, false) => admin.redrive_group(name, topic).await?,
         };
 

@@ -6,7 +6,7 @@ mod traces;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Client, HandlerRecord};
+use quorate::{Client, HandlerRecord, Reject};
 use serde::Deserialize;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -25,9 +25,9 @@ struct Event {
 }
 
 async fn bill(pool: Arc<Pool>, record: HandlerRecord) -> Result<(), Error> {
-    let event: Event = record.json()?;
+    let event: Event = record.json().map_err(Reject::new)?;
     // The topic can have an event twice, and then both copies have this id.
-    let id = record.id.ok_or("the event has no id")?.to_string();
+    let id = record.id.ok_or_else(|| Reject::new("no id"))?.to_string();
 
     let mut database = pool.take().await?;
     let transaction = database.transaction().await?;

@@ -11,7 +11,7 @@ use quorate_protocol::{ErrorCode, Offset, PartitionId};
 use crate::admin::Admin;
 use crate::admin::group_moves::MovedPosition;
 use crate::admin::groups::GroupDescription;
-use crate::admin::parked::{AsideRecords, RecordAddress};
+use crate::admin::parked::{ParkedRecords, RecordAddress};
 use crate::config::Storage;
 use crate::error::Result;
 use crate::group::group_name;
@@ -56,7 +56,7 @@ impl Admin {
         self.effects(group, Proposed::Reset(positions)).await
     }
 
-    /// Like [`Self::effects_of_reset`], for [`Self::drop_aside`].
+    /// Like [`Self::effects_of_reset`], for [`Self::drop_parked`].
     ///
     /// If this future is dropped, the requests are cancelled.
     pub async fn effects_of_drop(&self, group: &str, records: &[RecordAddress]) -> Vec<String> {
@@ -214,7 +214,7 @@ impl Admin {
         let mut after = None;
         while more {
             let page = self
-                .list_aside_page(&group.name, None, after.as_ref(), AsideRecords::PAGE_MAX)
+                .list_parked_page(&group.name, None, after.as_ref(), ParkedRecords::PAGE_MAX)
                 .await?;
             for parked in page
                 .records

@@ -1,12 +1,13 @@
 //! Work queues (`group.order = none` or `key`): brokers lease individual records to members, and
 //! several members can consume one partition.
 
+pub(super) mod answer_wait;
 mod demand;
 mod fetch;
 pub(super) mod fetch_round;
 pub(super) mod key_order;
 mod leases;
-pub(super) mod next_job;
+mod next_job;
 pub(super) mod occupation;
 pub(super) mod rate;
 pub(super) mod receipt;

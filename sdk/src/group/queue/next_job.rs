@@ -10,35 +10,9 @@ use std::time::Duration;
 use crate::group::owned::{NextDelivery, OwnedPartition, PartitionKey, Taking, Wanted};
 use crate::group::state::AssignedState;
 
-/// How long a broker may take to lease a record, besides its round trip.
-const ANSWER_TIME: Duration = Duration::from_millis(5);
-/// The member waits for brokers during at most one of this many parts of its time.
-const TIME_PARTS: u32 = 20;
 /// Up to this speed, an application counts as slow when it has a retry. A faster one has prefetched
 /// new jobs before that retry, and preferring them all could starve the other partitions.
 const SLOW_SPEED_MAX: usize = 3;
-
-/// The last time for which the brokers' answers were awaited.
-#[derive(Debug, Default)]
-pub(crate) struct AnswerWait {
-    until: Duration,
-    next_at: Duration,
-}
-
-impl AnswerWait {
-    fn begin(&mut self, now: Duration, rtt: Duration) {
-        if now >= self.next_at {
-            let time = rtt + ANSWER_TIME;
-            self.until = now + time;
-            self.next_at = now + time * TIME_PARTS;
-        }
-    }
-
-    /// The end of the wait, unless it is over.
-    pub(super) fn end(&self, now: Duration) -> Option<Duration> {
-        Some(self.until).filter(|until| now < *until)
-    }
-}
 
 impl AssignedState {
     /// The member begins to ask all brokers for records.
@@ -96,23 +70,5 @@ impl AssignedState {
 
         let mut all = self.partitions.values();
         !answered.is_empty() && all.any(|owned| !answered.contains(&owned.broker))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn waits_take_a_twentieth_of_the_time_at_most() {
-        let rtt = Duration::from_millis(45);
-        let mut wait = AnswerWait::default();
-
-        let waiting = (0..10_000).map(Duration::from_millis).filter(|now| {
-            wait.begin(*now, rtt);
-            wait.end(*now).is_some()
-        });
-
-        assert_eq!(waiting.count(), 500);
     }
 }
