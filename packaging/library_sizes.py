@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures the stripped size of the C library.
 
-    packaging/library_sizes.py check LIBRARY   fails if the library of the optimised tests exceeds its budget
-    packaging/library_sizes.py table           builds the library in each form, and writes the table of the manual
+library_sizes.py check LIBRARY   fails if the library of the optimised tests exceeds its budget
+library_sizes.py table           builds the library in each form, and writes the manual's table
 """
 
 import platform
@@ -16,10 +16,13 @@ ROOT = Path(__file__).resolve().parent.parent
 PAGE = ROOT / "docs/clients/c.md"
 
 # About 3 % above the present size on x86-64. Raise it only for a change that is worth its bytes.
-BUDGET_BYTES = 99_000_000
+BUDGET_BYTES = 20_500_000
 
 FORMS = (("release", "aws-lc"), ("release", "ring"), ("device", "ring"))
-HEAD = "| profile | `--tls` | shared library | `publish.c`, linked statically |\n|---|---|---:|---:|\n"
+HEAD = """\
+| profile | `--tls` | shared library | `publish.c`, linked statically |
+|---|---|---:|---:|
+"""
 
 
 def stripped_bytes(file: Path) -> int:
@@ -35,7 +38,7 @@ def check(library: Path) -> None:
     if platform.machine() != "x86_64":
         print("the budget applies to x86-64 only")
     elif size > BUDGET_BYTES:
-        sys.exit("the C library has grown: make it smaller, or raise BUDGET_BYTES in packaging/library_sizes.py")
+        sys.exit(f"the C library has grown: make it smaller, or raise BUDGET_BYTES in {__file__}")
 
 
 def measure(profile: str, tls: str) -> tuple[int, int]:
