@@ -210,6 +210,7 @@ impl ClientWaits {
             client: self.clone(),
             scope,
             cause,
+            seen: 1 << cause as u8,
         };
         wait.record(None, Some((cause, is_new)));
         wait
@@ -232,13 +233,17 @@ pub struct CountedWait {
     client: ClientWaits,
     scope: WaitScope,
     cause: WaitCause,
+    /// A bit for each cause that it has had. A return to one counts as the same wait.
+    seen: u8,
 }
 
 impl CountedWait {
     /// Goes on with another cause.
     pub fn set_cause(&mut self, cause: WaitCause) {
         if cause != self.cause {
-            self.record(Some(self.cause), Some((cause, true)));
+            let bit = 1 << cause as u8;
+            self.record(Some(self.cause), Some((cause, self.seen & bit == 0)));
+            self.seen |= bit;
             self.cause = cause;
         }
     }

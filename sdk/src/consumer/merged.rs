@@ -151,7 +151,7 @@ impl MergedPartitions {
     pub(super) async fn started(&mut self) -> Result<()> {
         // Together, so that a silent partition does not hide the refusal of another.
         let starting = std::mem::take(&mut self.starting).into_iter();
-        let mut starting: FuturesUnordered<_> = starting.collect();
+        let mut starting: FuturesUnordered<_> = starting.map(on_any_executor).collect();
         while let Some(started) = starting.next().await {
             started.map_err(|_| Error::closed("subscription"))??;
         }

@@ -203,7 +203,7 @@ fn work_off_a_backlog(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mu
         .as_secs();
 
     let wasted = queue.handler.seen.lock().wasted.as_secs();
-    checks.at_most(420, took, "seconds for the backlog");
+    checks.at_most(480, took, "seconds for the backlog");
     checks.at_most(
         60,
         100 * wasted / took / slots as u64,

@@ -12,15 +12,17 @@ use crate::link::Link;
 use crate::slowness::cells::NARROW;
 use crate::slowness::scene::{LITTLE_MEMORY, NamedCell, SECOND, SERVICES, Scene, TOPIC, verdict};
 
-/// The delays of a disk in milliseconds, too short for a leadership to move.
-const SLUGGISH: (u64, u64) = (60, 70);
+/// The delays of a disk in milliseconds: unusual for a client, and too short for a leadership to
+/// move.
+const SLUGGISH: (u64, u64) = (160, 170);
 /// Too long for the queues at the disks to grow.
 const SATURATED: (u64, u64) = (500, 550);
 const LARGE_BYTES: usize = 900_000;
 
 pub(super) const CELLS: [NamedCell; 7] = [
     ("cause-quota", quota),
-    ("cause-disk", || disks(0..1, SLUGGISH, 1, "disk")),
+    // With quick followers, the leader's own disk would delay no receipt.
+    ("cause-disk", || disks(0..3, SLUGGISH, 1, "disk")),
     ("cause-disk-queue", || disks(0..3, SATURATED, 12, "disk")),
     ("cause-follower", || disks(1..3, SLUGGISH, 1, "follower")),
     ("cause-follower-queue", || {
