@@ -16,8 +16,8 @@ use crate::waits::{CAUSES, ClientWaits, PublishWaits, WaitCause, WaitSum};
 
 /// How long a measurement takes.
 pub const MEASURED_TIME: Duration = Duration::from_secs(1);
-/// Every publish waits a little. A connection is said to wait if its mean wait is this long. No wait
-/// for a quota or for fairness is usual, so for these the sum in a second counts.
+/// Every publish waits a little. A connection is said to wait if its mean waits add up to this. No
+/// wait for a quota or for fairness is usual, so for these the time in a second counts.
 const WAITED_MIN: Duration = Duration::from_millis(100);
 /// Further measurements wait, because each holds about 200 bytes for each connection.
 const MEASUREMENTS_MAX: usize = 16;
@@ -185,21 +185,6 @@ impl RegisteredConnection {
         now: Duration,
     ) -> Option<MeasuredClient> {
         let (traffic, waits) = self.sums(now);
-        let sums = waits_before.into_iter().zip(waits);
-        let unusual =
-            WaitCause::ALL
-                .into_iter()
-                .zip(sums)
-                .filter_map(|(cause, (before, after))| {
-                    let waited = after.waited.saturating_sub(before.waited);
-                    let begun = after.begun.wrapping_sub(before.begun);
-                    let mean = waited / begun.saturating_add(before.waiting).max(1);
-
-                    let is_limit = matches!(cause, WaitCause::Quota | WaitCause::Fairness);
-                    let decisive = if is_limit { waited } else { mean };
-                    (decisive >= WAITED_MIN).then_some((waited, (cause, mean)))
-                });
-        let longest = unusual.max_by_key(|(waited, _)| *waited);
         let rate = |bytes: u64| {
             u64::try_from(u128::from(bytes) * 1_000 / took.as_millis()).unwrap_or(u64::MAX)
         };
@@ -212,9 +197,37 @@ impl RegisteredConnection {
                 sent: rate(traffic.sent.saturating_sub(traffic_before.sent)),
                 round_trip: traffic.round_trip,
             },
-            waits_for: longest.map(|(_, waits_for)| waits_for),
+            waits_for: unusual_wait(waits_before, waits),
         })
     }
+}
+
+/// The cause with the most time and its mean wait, if the waits between two sums are unusual.
+fn unusual_wait(
+    before: [WaitSum; CAUSES],
+    after: [WaitSum; CAUSES],
+) -> Option<(WaitCause, Duration)> {
+    let sums = WaitCause::ALL
+        .into_iter()
+        .zip(before.into_iter().zip(after));
+    let causes = sums.map(|(cause, (before, after))| {
+        let waited = after.waited.saturating_sub(before.waited);
+        let begun = after.begun.wrapping_sub(before.begun);
+        (
+            cause,
+            waited,
+            waited / begun.saturating_add(before.waiting).max(1),
+        )
+    });
+
+    // A batch meets the causes one after another.
+    let is_slow = causes.clone().map(|(.., mean)| mean).sum::<Duration>() >= WAITED_MIN;
+    let unusual = causes.filter(|(cause, waited, _)| {
+        let is_limit = matches!(cause, WaitCause::Quota | WaitCause::Fairness);
+        is_slow || (is_limit && *waited >= WAITED_MIN)
+    });
+    let (cause, _, mean) = unusual.max_by_key(|(_, waited, _)| *waited)?;
+    Some((cause, mean))
 }
 
 /// Keeps a connection in the list.
