@@ -340,12 +340,12 @@ fn park_leaves_a_running_retry_alone() {
 
     let preview = eventually_blocking("the second attempt", || {
         let preview = home.run(&words("group park slow --attempts 1 --dry-run"));
-        Some(preview.stdout).filter(|text| text.contains("because they are running: 1 more"))
+        Some(preview.stdout).filter(|text| text.contains("because they are running: 1 of them"))
     });
     let result = home.json(&words("group park slow --attempts 1"));
 
     worker.end(Signal::KILL);
-    assert!(preview.contains("has 0 messages"), "{preview}");
+    assert!(preview.contains("has 1 message"), "{preview}");
     assert_eq!([&result["parked"], &result["running"]], [0, 1]);
 }
 
