@@ -176,6 +176,54 @@ with blocking.Client() as client:
         assert process.returncode == 0
 
 
+_INTERRUPTED_EVERYWHERE = """
+import faulthandler, itertools, sys
+from quorate import blocking
+
+def is_interrupted(call, place):
+    places = itertools.count()
+
+    # Python looks for signals at the start of a function, and after a call into C.
+    def profile(frame, event, argument):
+        if event in ("call", "c_return") and next(places) == place:
+            raise KeyboardInterrupt
+
+    try:
+        sys.setprofile(profile)
+        call()
+        sys.setprofile(None)
+    except KeyboardInterrupt:
+        return True
+    return False
+
+faulthandler.dump_traceback_later(45, exit=True)
+topic = sys.argv[1]
+with blocking.Client() as client:
+    client.admin.create_topic(topic, partitions=1)
+    producer = client.producer(topic)
+    group = client.group(topic, [topic])
+    place = 0
+    while is_interrupted(lambda: eval(sys.argv[2]), place):
+        client.publish(topic, "the client still works")
+        place += 1
+    print(place)
+"""
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "client.publish(topic, 'a')",
+        "client.admin.describe_topic(topic)",
+        "producer.send('a')",
+        "group.commit()",
+    ],
+)
+def test_interrupt_at_any_place_of_a_call_is_raised_as_such(topic: str, call: str) -> None:
+    program = [sys.executable, "-c", _INTERRUPTED_EVERYWHERE, topic, call]
+    assert int(subprocess.check_output(program, timeout=50)) > 10
+
+
 def test_producer_outlives_the_variable_of_its_client(topic: str) -> None:
     with blocking.Client() as client:
         client.admin.create_topic(topic, partitions=1)

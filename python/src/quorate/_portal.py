@@ -8,15 +8,56 @@ import selectors
 import sys
 import threading
 from collections.abc import Coroutine
-from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from time import monotonic
-from typing import Any, Callable, TypeVar
+from typing import Any, Callable, Generic, TypeVar
 
 from quorate import _errors
 from quorate._time_slice import GreenletSlice
 
 T = TypeVar("T")
+
+
+class Call(Generic[T]):
+    """A coroutine that runs in the loop while another thread waits for it.
+
+    Ctrl-C can interrupt the main thread between any two calls. The conditions and futures of the
+    standard library are written in Python, and an interrupt can leave their locks held or release
+    them twice. So this class waits on a plain lock.
+    """
+
+    def __init__(self, work: Coroutine[Any, Any, T]) -> None:
+        self.work = work
+        self._task: asyncio.Task[T] | None = None
+        self._running = threading.Lock()
+        self._running.acquire()
+
+    def begin(self) -> None:
+        """Runs in the loop."""
+        self._task = asyncio.ensure_future(self.work)
+        self._task.add_done_callback(self._end)
+
+    def _end(self, task: asyncio.Task[T]) -> None:
+        # An interrupted caller does not ask for the error, and asyncio would log that.
+        if not task.cancelled():
+            task.exception()
+        self._running.release()
+
+    def cancel(self) -> None:
+        """Runs in the loop."""
+        if self._task is None:
+            self.work.close()
+        else:
+            self._task.cancel()
+
+    def result(self) -> T:
+        """Waits for the coroutine. After an interrupt it can be called again."""
+        with self._running:
+            assert self._task is not None, "the lock is released at the end of the task"
+
+        if self._task.cancelled():
+            raise _errors.closed("client")
+        return self._task.result()
 
 
 class Portal:
@@ -33,24 +74,25 @@ class Portal:
         )
         self._thread.start()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def start(self, call: Call[T]) -> None:
         """Starts a coroutine."""
         if self._process != os.getpid():
-            work.close()
+            call.work.close()
             raise _errors.forked()
         try:
-            return asyncio.run_coroutine_threadsafe(work, self.loop)
+            self.loop.call_soon_threadsafe(call.begin)
         except RuntimeError:
-            work.close()
+            call.work.close()
             raise _errors.closed("client") from None
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Waits for a coroutine. An interrupt of the program cancels it."""
-        running = self.start(work)
+        call = Call(work)
         try:
-            return result(running)
+            self.start(call)
+            return call.result()
         except BaseException:
-            running.cancel()
+            self.soon(call.cancel)
             raise
 
     def give_turn(self) -> None:
@@ -78,14 +120,6 @@ class Portal:
         # Everything that was opened on a client keeps the portal, and so works without the client.
         if hasattr(self, "loop"):
             self.stop()
-
-
-def result(running: Future[T]) -> T:
-    """Waits for a coroutine that was started."""
-    try:
-        return running.result()
-    except CancelledError:
-        raise _errors.closed("client") from None
 
 
 def _greenlet_loop(time_slice: GreenletSlice) -> asyncio.AbstractEventLoop:

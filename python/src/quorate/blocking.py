@@ -44,7 +44,7 @@ from quorate._iterators import Steps
 from quorate._message import Data, Headers, Id, Message
 from quorate._message_source import MessageSource
 from quorate._options import Position, Value
-from quorate._portal import Portal, result
+from quorate._portal import Call, Portal
 from quorate._position import SubscriptionPosition
 from quorate._record_series import PartitionLocks, RecordSeries
 from quorate._records import Receipt, Record
@@ -578,13 +578,14 @@ class Group(_Resource):
             )
 
         with closing(HandlerThreads()) as threads:
-            running = self._portal.start(run())
+            running = Call(run())
+            self._portal.start(running)
             try:
-                result(running)
+                running.result()
             except BaseException:
                 # Ctrl-C, or an exception of a signal handler.
                 self.stop()
-                result(running)
+                running.result()
                 raise
         if failures:
             raise failures[0]
