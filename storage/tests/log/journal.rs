@@ -123,6 +123,28 @@ impl Shard {
     }
 }
 
+/// Checks the logs after a power cut, then after a clean restart, and then after a kill. The first
+/// start may repair in memory what the disk still has.
+fn assert_survives(storage: &Arc<dyn Storage>, segment: u64, acked: &[Vec<Entry>], what: &str) {
+    let start = |when| {
+        let what = format!("{what}, {when}");
+        let opened = Shard::open_sized(storage, LOGS, segment);
+        let shard = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
+        shard.assert_has(acked, &what);
+        shard
+    };
+
+    let mut shard = start("first start");
+    shard.rotate(false).unwrap();
+    for log in shard.logs.drain(..) {
+        log.writer.close().unwrap();
+    }
+    drop(shard);
+
+    drop(start("after a clean stop"));
+    start("after a kill");
+}
+
 fn after(entry: &Entry, term: u64, len: usize) -> Entry {
     Place {
         term,
@@ -162,12 +184,14 @@ fn crash_at_any_file_operation_keeps_acknowledged_entries() {
             let mut shard = Shard::create(&storage);
             memory.stop_after(stop);
             whole = busy_day(&mut shard).is_ok();
-            for crash in [crash, Crash::Synced] {
-                memory.crash(crash);
-                let what = format!("stopped after {stop} changes, {crash:?}");
-                let reopened = Shard::open(&storage, LOGS).expect(&what);
-                reopened.assert_has(&shard.acked, &what);
-            }
+            let what = format!("stopped after {stop} changes, {crash:?}");
+            memory.crash(crash);
+            let reopened = Shard::open(&storage, LOGS).expect(&what);
+            reopened.assert_has(&shard.acked, &what);
+            drop(reopened);
+
+            memory.crash(Crash::Synced);
+            assert_survives(&storage, SEGMENT, &shard.acked, &what);
         }
         if whole {
             assert!(stop > 50);
@@ -183,8 +207,8 @@ fn journal_restores_entries_that_skip_offsets() {
     let all = skipping(7, 200);
     all.chunks(2).for_each(|two| shard.write(two).unwrap());
     memory.crash(Crash::Synced);
+    assert_survives(&storage, SEGMENT, &shard.acked, "after a power cut");
     let reopened = Shard::open(&storage, LOGS).unwrap();
-    reopened.assert_has(&shard.acked, "after a power cut");
     assert_eq!(
         reopened.logs[0].reader.log_end(),
         all[6].batch.next_offset()
@@ -222,7 +246,7 @@ fn log_alone_lacks_what_only_the_journal_has_flushed() {
     let (_, storage, acked) = after_power_cut();
     let alone = quorate_storage::open_log(&storage, &log_dir(0), config(SEGMENT)).unwrap();
     assert!(all_entries(&alone.reader).is_empty());
-    Shard::open(&storage, LOGS).unwrap().assert_has(&acked, "");
+    assert_survives(&storage, SEGMENT, &acked, "");
 }
 
 const LARGE_SEGMENT: u64 = 64 << 20;
@@ -244,9 +268,7 @@ fn after_large_power_cut() -> (Arc<SimulatedStorage>, Vec<Vec<Entry>>) {
 }
 
 fn assert_restored(storage: &Arc<dyn Storage>, acked: &[Vec<Entry>], what: &str) {
-    let reopened = Shard::open_sized(storage, LOGS, LARGE_SEGMENT);
-    let reopened = reopened.unwrap_or_else(|error| panic!("{what}: {error}"));
-    reopened.assert_has(acked, what);
+    assert_survives(storage, LARGE_SEGMENT, acked, what);
 }
 
 /// One log gets its entries back, and those of the other are carried over to the next generation.
@@ -349,9 +371,7 @@ fn replaced_entry_does_not_displace_its_successor() {
     shard.write(&old[1..2]).unwrap();
     shard.write(&[after(&old[1], 3, 100)]).unwrap();
     memory.crash(Crash::Synced);
-    Shard::open(&storage, LOGS)
-        .unwrap()
-        .assert_has(&shard.acked, "");
+    assert_survives(&storage, SEGMENT, &shard.acked, "");
 }
 
 #[test]
@@ -362,6 +382,7 @@ fn replaced_entries_do_not_continue_a_different_log() {
     old.chunks(1).try_for_each(|one| shard.write(one)).unwrap();
     shard.write(&[after(&old[0], 1, 101)]).unwrap();
     memory.crash(Crash::Synced);
+    assert_survives(&storage, SEGMENT, &shard.acked, "");
     let reopened = Shard::open(&storage, LOGS).unwrap();
     assert!(same(
         &all_entries(&reopened.logs[0].reader),
@@ -382,8 +403,8 @@ fn full_disk_at_any_point_loses_no_acknowledged_entry() {
             shard.rotate(true).unwrap();
         }
         memory.crash(Crash::Synced);
-        let reopened = Shard::open(&storage, LOGS).unwrap();
-        reopened.assert_has(&shard.acked, &format!("{space} bytes free"));
+        let what = format!("{space} bytes free");
+        assert_survives(&storage, SEGMENT, &shard.acked, &what);
     }
 }
 
@@ -396,11 +417,14 @@ fn failed_flush_at_any_point_loses_no_acknowledged_entry() {
         if busy_day(&mut shard).is_ok() {
             return assert!(syncs > 20);
         }
-        for crash in [Crash::Process, Crash::Synced] {
-            memory.crash(crash);
-            let reopened = Shard::open(&storage, LOGS).unwrap();
-            reopened.assert_has(&shard.acked, &format!("after {syncs} flushes"));
-        }
+        let what = format!("after {syncs} flushes");
+        memory.crash(Crash::Process);
+        let reopened = Shard::open(&storage, LOGS).unwrap();
+        reopened.assert_has(&shard.acked, &what);
+        drop(reopened);
+
+        memory.crash(Crash::Synced);
+        assert_survives(&storage, SEGMENT, &shard.acked, &what);
     }
 }
 
@@ -433,8 +457,8 @@ fn generation_that_cannot_be_opened_only_delays_a_rotation() {
         shard.rotate(true).unwrap();
         shard.write(&all[1..]).unwrap();
         memory.crash(Crash::Synced);
-        let reopened = Shard::open(&storage, LOGS).unwrap();
-        reopened.assert_has(&shard.acked, &format!("after {syncs} flushes"));
+        let what = format!("after {syncs} flushes");
+        assert_survives(&storage, SEGMENT, &shard.acked, &what);
     }
     assert!(delayed > 0);
 }
@@ -528,7 +552,7 @@ fn journal_of_version_1_can_be_read() {
         let bytes = std::fs::read(golden.join(&file.name)).unwrap();
         memory.plant(&generation.join(file.name), &bytes);
     }
-    Shard::open(&storage, LOGS).unwrap().assert_has(&acked, "");
+    assert_survives(&storage, SEGMENT, &acked, "");
 }
 
 #[test]

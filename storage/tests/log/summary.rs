@@ -184,6 +184,12 @@ fn power_cuts_around_a_summary_lose_nothing() {
             let (log, seen) = observe(&storage).unwrap();
             assert!(same(&all_entries(&log.reader), &all));
             assert!(same(&seen.scanned, &all[..COUNT]), "only marked entries");
+
+            close(log).unwrap();
+            for end in ["a clean stop", "a kill"] {
+                let (log, _) = observe(&storage).unwrap();
+                assert!(same(&all_entries(&log.reader), &all), "after {end}");
+            }
             if is_complete {
                 break;
             }

@@ -207,6 +207,9 @@ impl<'a> RoundRunner<'a> {
         self.steps.step("settle", text)?;
         self.finish_clients(clients, &topic).await?;
 
+        if let Some(power) = &mut self.power {
+            power.restart_twice(&mut self.injector, &self.steps).await?;
+        }
         if let Some(copies) = copies {
             let text = "the data of all brokers is replaced by an older copy";
             self.steps.step("rollback", text)?;

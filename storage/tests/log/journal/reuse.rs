@@ -163,10 +163,14 @@ fn failed_flush_at_any_step_of_reuse_loses_nothing() {
             return assert!(syncs > 40);
         }
 
-        for crash in [Crash::Process, Crash::Synced] {
-            memory.crash(crash);
-            assert_restored(&storage, &shard.acked, &format!("after {syncs} flushes"));
-        }
+        let what = format!("after {syncs} flushes");
+        memory.crash(Crash::Process);
+        let reopened = Shard::open_sized(&storage, LOGS, LARGE_SEGMENT).unwrap();
+        reopened.assert_has(&shard.acked, &what);
+        drop(reopened);
+
+        memory.crash(Crash::Synced);
+        assert_restored(&storage, &shard.acked, &what);
     }
 }
 

@@ -119,6 +119,7 @@ impl PowerSupply {
             // Only weak topics depend on the boot id, so the other cuts leave it.
             host::write_boot_id(&self.boot_id, attempt)?;
             self.start(injector, &all).await?;
+            self.restart_twice(injector, steps).await?;
             topic.count(&mut loss).await?;
             self.counts.control_acked = loss.acked;
             self.counts.control_lost = loss.lost;
@@ -186,6 +187,23 @@ impl PowerSupply {
             self.start(injector, &outage.late).await?;
         }
         Ok(all_down.then_some(during))
+    }
+
+    /// Restarts all brokers after a clean stop, and again after a kill. The first start after a cut
+    /// may repair in memory what the disk still has.
+    pub(super) async fn restart_twice(
+        &mut self,
+        injector: &mut FaultInjector,
+        steps: &StepReporter<'_>,
+    ) -> Result<(), Failure> {
+        let all = self.all();
+        steps.step("restart", "all brokers restart, and are killed once more")?;
+
+        local::stop(&mut injector.brokers).await?;
+        self.start(injector, &all).await?;
+
+        injector.kill(&all).await?;
+        self.start(injector, &all).await
     }
 
     /// Waits for a moment in the recovery of a broker that was just launched, and describes it.
