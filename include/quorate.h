@@ -1334,7 +1334,9 @@ quorate_status_t quorate_consumer_next(struct quorate_consumer_t *consumer,
  *
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position, or the consumer is a member of
  * a group, which `quorate_group_reset` moves. `QUORATE_E_OFFSET_OUT_OF_RANGE`: the position is not
- * in the log of some partition. Then all continue where they were.
+ * in the log of some partition. Then all continue where they were. `QUORATE_E_TIMEOUT`: each
+ * partition moves once its broker answers. If one then refuses the position, taking records gives
+ * that error once, and the partition delivers nothing until the next seek.
  *
  * Preconditions:
  * `start` is NULL or NUL-terminated.

@@ -116,7 +116,9 @@ class Subscription(ClientResource):
     async def seek(self, start: _options.Position) -> None:
         """Continues at another position in every partition: `earliest`, `latest`, `offset:N`,
         `time:T`, `last:N` or a time. If the task is cancelled, the subscription still moves.
-        If a partition refuses the position, all continue where they were."""
+        If a partition refuses the position, all continue where they were. After a timeout, each
+        partition moves once its broker answers. If one then refuses, reading raises that error
+        once, and the partition delivers nothing until the next `seek`."""
         await self._seek(start, self._prefetched)
 
     async def _seek(self, start: _options.Position, prefetched: list[Record]) -> None:

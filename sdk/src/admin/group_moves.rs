@@ -105,8 +105,9 @@ impl Admin {
 /// Moves the positions of a consumer group when awaited.
 ///
 /// Returns the positions that were moved. Fails if there is no such group or topic, if the start is
-/// not in the log, or if a partition that the group may have consumed has no leader within 3 s. The
-/// error says how many positions were moved; the request can be repeated.
+/// not in the log of some partition, or if a partition that the group may have consumed has no
+/// leader within 3 s. In the last case the error says how many positions were moved, and the
+/// request can be repeated.
 ///
 /// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]
@@ -154,23 +155,33 @@ impl ResetGroup {
         let start = self.start.to_wire(admin.handle.core.clock.wall_micros());
         let survey = admin.survey(&scope).await?;
         let links = self.brokers(&survey)?;
-        let mut moved = BTreeMap::new();
-        let mut failure = None;
         // The positions of one topic always fit an answer.
         let topics: Vec<&String> = survey.concerned().map(|(topic, _)| topic).collect();
-        for topic in topics {
-            let request = MoveGroup {
-                name: scope.name.clone(),
-                topic: Text::clipped(topic),
-                partition: self.partition,
-                start,
-                dry_run: self.dry_run,
-            };
-            let mut asking = Vec::new();
-            for link in links {
-                asking.push(self.move_at(link, &request));
+        let request = |topic: &str, dry_run| MoveGroup {
+            name: scope.name.clone(),
+            topic: Text::clipped(topic),
+            partition: self.partition,
+            start,
+            dry_run,
+        };
+
+        // Only an offset can be in the log of one partition, and beyond that of another.
+        if matches!(self.start, Start::Offset(_)) && !self.dry_run {
+            for topic in &topics {
+                let answers = self.move_at_all(links, &request(topic, true)).await;
+                let mut errors = answers.into_iter().filter_map(Result::err);
+                if let Some(error) =
+                    errors.find(|error| error.code() == ErrorCode::OFFSET_OUT_OF_RANGE)
+                {
+                    return Err(error.with_outcome(Outcome::NotApplied));
+                }
             }
-            let answers = join_all(asking).await;
+        }
+
+        let mut moved = BTreeMap::new();
+        let mut failure = None;
+        for topic in topics {
+            let answers = self.move_at_all(links, &request(topic, self.dry_run)).await;
             failure = answers
                 .iter()
                 .find_map(|answer| answer.as_ref().err())
@@ -218,6 +229,18 @@ impl ResetGroup {
             }
             _ => Ok(links),
         }
+    }
+
+    async fn move_at_all(
+        &self,
+        links: &[Arc<Link>],
+        request: &MoveGroup,
+    ) -> Vec<Result<Vec<MovedPosition>>> {
+        let mut asking = Vec::new();
+        for link in links {
+            asking.push(self.move_at(link, request));
+        }
+        join_all(asking).await
     }
 
     async fn move_at(&self, link: &Link, request: &MoveGroup) -> Result<Vec<MovedPosition>> {

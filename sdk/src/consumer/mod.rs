@@ -330,7 +330,8 @@ impl Subscription {
     /// # Errors
     /// A partition refused the new start: then all partitions continue where they were. Or one did
     /// not answer within `client.request_timeout_ms`: then the outcome is unknown, and the client
-    /// goes on asking for the new position.
+    /// goes on asking for the new position. If a partition refuses it later, [`Self::next`] returns
+    /// that error, and the partition delivers nothing until the next `seek`.
     pub async fn seek(&mut self, start: Start) -> Result<()> {
         if self.merged.cancelled().is_none() {
             return Err(Error::closed("subscription"));
@@ -339,9 +340,12 @@ impl Subscription {
 
         self.restart_at(start, BTreeMap::new());
         match self.wait_until_accepted().await {
-            Err(late) if late.code() == ErrorCode::TIMEOUT => Err(late
-                .with_outcome(Outcome::Unknown)
-                .with_help("the subscription continues at the new position once a broker answers")),
+            Err(late) if late.code() == ErrorCode::TIMEOUT => {
+                Err(late.with_outcome(Outcome::Unknown).with_help(
+                    "each partition continues at the new position once its broker answers; \
+                     if reading then reports a refusal, seek again",
+                ))
+            }
             Err(refusal) => {
                 self.restart_at(earlier_start, earlier_offsets);
                 Err(refusal)

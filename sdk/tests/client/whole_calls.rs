@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate::{Client, End, ErrorCode, Group, Message, Outcome, Start};
 use quorate_test::Cluster;
 
@@ -31,7 +32,7 @@ async fn stored(client: &Client) -> impl PartialEq + std::fmt::Debug {
 }
 
 #[quorate_tests::test]
-async fn call_that_one_partition_refuses_changes_nothing_or_says_so() {
+async fn call_that_one_partition_refuses_changes_nothing() {
     let cluster = Cluster::start(3).await.unwrap();
     let client = cluster.client().await.unwrap();
     let admin = client.admin();
@@ -49,12 +50,8 @@ async fn call_that_one_partition_refuses_changes_nothing_or_says_so() {
         };
 
         let error = result.expect_err(call);
-        if error.outcome() == Outcome::NotApplied {
-            assert_eq!(stored(&client).await, before, "{call}: {error}");
-        } else {
-            let text = error.to_string();
-            assert!(text.contains("moved") || text.contains("deleted"), "{text}");
-        }
+        assert_eq!(error.outcome(), Outcome::NotApplied, "{call}: {error}");
+        assert_eq!(stored(&client).await, before, "{call}: {error}");
     }
 }
 
@@ -85,6 +82,30 @@ async fn subscription_goes_on_after_a_refused_seek() {
     assert_eq!(Vec::from_iter(read.into_values()), all);
     orders.close();
     orders.seek(Start::Earliest).await.unwrap_err();
+}
+
+#[quorate_tests::test]
+async fn partition_that_refuses_a_seek_late_reports_it_and_follows_the_next_seek() {
+    let cluster = Cluster::start(3).await.unwrap();
+    let client = cluster.client().await.unwrap();
+    fill(&client, "orders").await;
+    let mut orders = client.subscribe("orders").await.unwrap();
+
+    // As after a timeout, no call waits for the answers.
+    assert!(orders.seek(UNEVEN).now_or_never().is_none());
+    let refusal = loop {
+        if let Err(error) = orders.next().await.unwrap() {
+            break error;
+        }
+    };
+    assert_eq!(refusal.code(), ErrorCode::OFFSET_OUT_OF_RANGE);
+
+    orders.seek(Start::Earliest).await.unwrap();
+    let mut read = [0; 3];
+    while read != LENGTHS {
+        let record = orders.next().await.unwrap().unwrap();
+        read[record.partition.get() as usize] += 1;
+    }
 }
 
 const TOPICS: [&str; 3] = ["mails", "images", "reports"];
