@@ -53,20 +53,27 @@ def run(line: str) -> None:
         sys.exit(f"`{line}` failed: {error}")
 
 
-@cache
-def clients_namespace() -> str:
-    """Creates the second namespace and the link to it. Its file stays open in this process."""
+def network_namespace() -> str:
+    """Creates a further namespace, and returns its file. That stays open in this process."""
     holder = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
     with subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as far:
         if not far.stdout or not far.stdout.readline():
             sys.exit("cannot create a second network namespace")
         descriptor = os.open(f"/proc/{far.pid}/ns/net", os.O_RDONLY)
         os.set_inheritable(descriptor, True)
-        run(f"ip link add {LINK} type veth peer name {LINK} netns {far.pid}")
+
     file = f"/proc/1/fd/{descriptor}"
+    run(f"nsenter --net={file} ip link set lo up")
+    return file
+
+
+@cache
+def clients_namespace() -> str:
+    """Creates the namespace of the clients, and the veth pair to it."""
+    file = network_namespace()
+    run(f"ip link add {LINK} type veth peer name {LINK} netns {file}")
     run(f"ip address add {BROKERS}/24 dev {LINK}")
     run(f"nsenter --net={file} ip address add {CLIENTS}/24 dev {LINK}")
-    run(f"nsenter --net={file} ip link set lo up")
     return file
 
 

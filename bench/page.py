@@ -7,6 +7,7 @@ from pathlib import Path
 
 from rows import (
     BROKERS,
+    LONG_LINKS,
     RIVALS,
     SHAPES,
     TABLES,
@@ -23,6 +24,8 @@ ROOT = Path(__file__).parent.parent
 PAGE = ROOT / "docs/performance.md"
 PLOT = ROOT / "docs/images/performance.svg"
 RATIO = Metric("ratio", "", more_is_better=True)
+# The load generator gives the clients of all brokers this long.
+TIMED_OUT = "no ack within 30 s"
 Results = dict[str, Result]
 
 
@@ -89,12 +92,15 @@ def lines(row: Row, result: Result) -> list[str]:
             ratio = Metric("ratio", "", more_is_better=row.metric.more_is_better)
             plain = f"without `{row.change}`" if row.change else f"with `{UNCOMPRESSED}`"
             compared.append(f"{plain}{value} | {spread(other['ratio'], ratio, 2)}")
+        elif not other["ratio"]:
+            compared.append(f"{rival(name)}: {TIMED_OUT} |")
         else:
             speed = advantage(row, other)
             compared.append(f"{rival(name)}{value} | {spread(speed, digits=2)}")
     arguments = f"{row.arguments} {row.change}".strip()
     figures = cell(spread(result["value"], row.metric), result, best == "quorate")
-    own = f"{row.title} | `{arguments}` | {figures}"
+    link = f" behind `{row.link_options()}`" if row.link else ""
+    own = f"{row.title} | `{arguments}`{link} | {figures}"
     first, *further = compared or ["|"]
     return [f"| {own} | {first} |", *(f"|||| {other} |" for other in further)]
 
@@ -109,6 +115,8 @@ def table_text(table: Table, results: Results) -> str:
 
     ratio = "ratio" if table is SHAPES else "Quorate's speed, other = 1"
     isolated = f"python3 bench/isolated.py --mtu {table.mtu}{' --veth' if table.veth else ''}"
+    if table is LONG_LINKS:
+        isolated += " python3 bench/long_link.py LINK"
     text = [
         f"The command is `{isolated} quorate bench ARGUMENTS`,",
         f"by default with `{table.usual}`.\n",
@@ -162,6 +170,7 @@ HEADLINES = {
     "backlog-1k": "Read 1 KiB",
     "queue": "Work queue",
     "one-in-flight": "Ack with one message in flight, median",
+    "new-address": "Slowest ack over 40 ms, while the client's address changes every 4 s",
 }
 
 
@@ -175,7 +184,6 @@ def current_rivals(result: Result) -> dict[str, Other]:
         name: other
         for name, other in result["others"].items()
         if name in RIVALS
-        and other["value"]
         and tuple(map(int, version_of(other).split("."))) >= RIVALS[name].current
     }
 
@@ -183,7 +191,7 @@ def current_rivals(result: Result) -> dict[str, Other]:
 def winner(row: Row, others: dict[str, Other]) -> str | None:
     """The rival, or "quorate", whose whole range is better than the ranges of all others."""
     # The lowest and the highest time for the same work, if that of Quorate is 1.
-    times = {name: advantage(row, other)[1:] for name, other in others.items()}
+    times = {name: advantage(row, other)[1:] for name, other in others.items() if other["ratio"]}
     times["quorate"] = [1, 1]
 
     best, *rest = sorted(times, key=lambda name: times[name][1])
@@ -199,7 +207,8 @@ def fastest_mode(row: Row, others: dict[str, Other], product: str) -> str:
         if RIVALS[name].product == product and (value := other["value"])
     }
     if not values:
-        return "not measured"
+        is_measured = any(RIVALS[name].product == product for name in others)
+        return TIMED_OUT if is_measured else "not measured"
 
     best = max if row.metric.more_is_better else min
     name = best(values, key=lambda name: values[name])
@@ -217,7 +226,8 @@ def headline(row: Row, result: Result, products: list[str]) -> str:
 
 def headlines(results: Results) -> str:
     """The table of the README."""
-    rows = [(row, result) for row, result in measured(BROKERS, results) if row.name in HEADLINES]
+    compared = measured(BROKERS, results) + measured(LONG_LINKS, results)
+    rows = [(row, result) for row, result in compared if row.name in HEADLINES]
     versions: dict[str, set[str]] = {}
     for _, result in rows:
         for name, other in current_rivals(result).items():

@@ -30,6 +30,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import cache, reduce
 from operator import getitem
@@ -37,6 +38,7 @@ from pathlib import Path
 
 import page
 from isolated import set_mtu, use_veth
+from long_link import LongLink, connected
 from rows import CPU, RATE, RIVALS, TABLES, UNCOMPRESSED, Metric, Other, Result, Row, Table
 from runner import CommandError, Json, Runner, temporary_runner
 
@@ -61,10 +63,6 @@ def bench(runner: Runner, arguments: str, deadline: float) -> Json:
         raise CommandError(f"exit status {process.returncode}")
 
     report: Json = json.loads(output)
-    for rival in report.get("rivals") or []:
-        for fault in ("errors", "lost", "duplicates"):
-            if count := rival["results"][fault]:
-                raise CommandError(f"{rival['name']}: {count} {fault}")
     return report
 
 
@@ -105,32 +103,41 @@ def rival_runs(report: Json, rival: Json, metric: Metric) -> tuple[list[float], 
     ], ratios
 
 
-def against_rivals(report: Json, metric: Metric) -> dict[str, Other]:
-    others = {}
-    for rival in report.get("rivals") or []:
-        name = rival["name"]
-        values, ratios = rival_runs(report, rival, metric)
-        number = re.findall(r"\d+\.\d+\.\d+", rival["version"])[0]
-        others[name] = Other(
-            version=f"{RIVALS[name].product} {number}",
-            value=spread(values)[0],
-            ratio=spread(ratios),
-        )
-        if metric is RATE:
-            others[name]["cpu_us"] = spread(rival_runs(report, rival, CPU)[0])[0]
-    return others
+def against_rival(report: Json, rival: Json, row: Row) -> Other:
+    name, results = rival["name"], rival["results"]
+    number = re.findall(r"\d+\.\d+\.\d+", rival["version"])[0]
+    version = f"{RIVALS[name].product} {number}"
+
+    if row.may_time_out and results["errors"]:
+        return Other(version=version, value=None, ratio=[])
+    for fault in ("errors", "lost", "duplicates"):
+        if results[fault]:
+            raise CommandError(f"{name}: {results[fault]} {fault}")
+
+    values, ratios = rival_runs(report, rival, row.metric)
+    other = Other(version=version, value=spread(values)[0], ratio=spread(ratios))
+    if row.metric is RATE:
+        other["cpu_us"] = spread(rival_runs(report, rival, CPU)[0])[0]
+    return other
 
 
 @cache
 def alternate(
-    runner: Runner, mtu: int, commands: tuple[str, ...], pairs: int, deadline: float
+    runner: Runner,
+    mtu: int,
+    link: LongLink | None,
+    commands: tuple[str, ...],
+    pairs: int,
+    deadline: float,
 ) -> list[list[Json]]:
     """The reports of each round. Rows that differ only in their metric share them."""
     set_mtu(mtu)
     rounds = []
-    for number in range(pairs):
-        step = -1 if number % 2 else 1
-        rounds.append([bench(runner, command, deadline) for command in commands[::step]][::step])
+    with connected(link) if link else nullcontext([]) as options:
+        whole = [" ".join([command, *options]) for command in commands]
+        for number in range(pairs):
+            step = -1 if number % 2 else 1
+            rounds.append([bench(runner, command, deadline) for command in whole[::step]][::step])
     return rounds
 
 
@@ -205,9 +212,8 @@ def measure(
 
     def rounds(count: int, *commands: str) -> list[list[Json]]:
         whole = tuple(" ".join([one, *options]) for one in commands)
-        return alternate(
-            replace(runner, in_memory=row.in_memory), table.mtu, whole, count, deadline
-        )
+        load = replace(runner, in_memory=row.in_memory)
+        return alternate(load, table.mtu, row.link, whole, count, deadline)
 
     others: dict[str, Other] = {}
     if row.python:
@@ -217,7 +223,8 @@ def measure(
     elif row.against:
         # One command alternates the brokers, and starts their servers once.
         [[report]] = rounds(1, f"{command} --repeat {pairs + 1}")
-        values, others = repeated(report, metric), against_rivals(report, metric)
+        values = repeated(report, metric)
+        others = {rival["name"]: against_rival(report, rival, row) for rival in report["rivals"]}
         cpu = repeated(report, CPU) if metric is RATE else []
         if row.uncompressed:
             [[plain]] = rounds(
@@ -237,6 +244,7 @@ def measure(
     result = Result(
         command=command,
         mtu=table.mtu,
+        link=row.link_options(),
         machine=f"{host['cores']} cores of {host['cpu']}, {host['fs']}",
         build=builds(runner, brokers),
         program=digest(runner.program, brokers.program),
@@ -253,8 +261,11 @@ def measure(
 def load() -> page.Results:
     """The recorded results, without those of rows that were changed or removed since."""
     recorded: page.Results = json.loads(RECORDED.read_text())
-    rows = {row.name: (command_of(table, row), table.mtu) for table, row in choose([])}
-    measured = {name: (one["command"], one["mtu"]) for name, one in recorded.items()}
+    rows = {
+        row.name: (command_of(table, row), table.mtu, row.link_options())
+        for table, row in choose([])
+    }
+    measured = {name: (one["command"], one["mtu"], one["link"]) for name, one in recorded.items()}
     return {name: one for name, one in recorded.items() if rows.get(name) == measured[name]}
 
 

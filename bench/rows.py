@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from typing import TypedDict
 
+from long_link import LongLink
+
 
 @dataclass(frozen=True)
 class Metric:
@@ -17,6 +19,8 @@ class Metric:
 RATE = Metric("msgs_per_s", "messages/s", more_is_better=True)
 ACK = Metric("ack_latency_us.p50", "ms", 1000)
 ACK_P99 = Metric("ack_latency_us.p99", "ms", 1000)
+# Of fewer than 1,000 messages, this is the slowest.
+ACK_P999 = Metric("ack_latency_us.p99_9", "ms", 1000)
 ACK_GAP = Metric("failover.ack_gap_ms", "ms")
 DISK = Metric("costs.disk_bytes_per_byte", "bytes per byte")
 CPU = Metric("broker_cpu_s_per_million", "µs")
@@ -53,7 +57,9 @@ class Row:
     that lacks `change`. If that run is part of the command, `unchanged` is its value. With
     `uncompressed`, as many runs without compression follow. `in_memory` puts the data of all
     brokers into /dev/shm. A row that `is_long` runs once. With `python`, the row is that way of
-    python/bench.py, which gets the arguments."""
+    python/bench.py, which gets the arguments. With `link`, the clients are behind that link. If
+    `may_time_out`, a message of another broker without an ack is the result, and no fault of the
+    run."""
 
     name: str
     title: str
@@ -66,6 +72,11 @@ class Row:
     in_memory: bool = False
     is_long: bool = False
     python: str = ""
+    link: LongLink | None = None
+    may_time_out: bool = False
+
+    def link_options(self) -> str:
+        return self.link.options() if self.link else ""
 
 
 @dataclass(frozen=True)
@@ -92,7 +103,8 @@ class CpuTime(TypedDict, total=False):
 
 
 class Other(CpuTime):
-    """What a row was compared with. `ratio` is Quorate's value, or the changed one, to this."""
+    """What a row was compared with. `ratio` is Quorate's value, or the changed one, to this. Both
+    `value` and `ratio` are empty if a message has timed out."""
 
     version: str
     value: float | None
@@ -104,6 +116,7 @@ class Result(CpuTime):
 
     command: str
     mtu: int
+    link: str
     machine: str
     disk: str
     build: str
@@ -121,6 +134,7 @@ PUBLISH_1K = "pub --size 1KiB"
 BACKLOG, BACKLOG_1K = f"{READ} --messages 2000000", f"{READ} --messages 250000 --size 1KiB"
 STEADY = "e2e --rate 3000 --size 1KiB"
 SINGLE, SINGLE_RIVALS = "pub --in-flight 1", f"rabbitmq,{STREAM},nats,nats:fsync"
+MANY = "e2e --producers 200 --consumers 2 --rate 5000 --partitions 24 --keys 10000"
 BROKERS = Table(
     "brokers",
     USUAL,
@@ -143,6 +157,9 @@ BROKERS = Table(
         Row("latency-p99", "Ack at 3,000/s, p99", STEADY, ACK_P99, "nats"),
         Row("one-in-flight", "Ack of one in flight, median", SINGLE, ACK, SINGLE_RIVALS),
         Row("one-in-flight-p99", "Ack of one in flight, p99", SINGLE, ACK_P99, SINGLE_RIVALS),
+        Row("many", "200 publishers at 5,000/s, median", MANY, ACK, "nats"),
+        Row("many-p99", "200 publishers at 5,000/s, p99", MANY, ACK_P99, "nats"),
+        Row("many-cpu", "200 publishers at 5,000/s, CPU time", MANY, CPU, "nats"),
         Row("failover", "Pause after the leader is killed", "failover", ACK_GAP),
     ],
 )
@@ -155,6 +172,24 @@ JUMBO_FRAMES = Table(
     ],
     mtu=JUMBO,
     veth=True,
+)
+LOSSY, MOVING = LongLink(rtt_ms=40, loss_percent=1), LongLink(rtt_ms=40, move_s=4)
+LONG_LINKS = Table(
+    "long-links",
+    "--nodes 3 --size 128B --duration 8s --warmup 500ms",
+    [
+        Row("loss", "Ack with loss, median", "pub --rate 100", ACK, "nats", link=LOSSY),
+        Row("loss-p99", "Ack with loss, p99", "pub --rate 100", ACK_P99, "nats", link=LOSSY),
+        Row(
+            "new-address",
+            "Slowest ack with new addresses",
+            SINGLE,
+            ACK_P999,
+            "nats",
+            link=MOVING,
+            may_time_out=True,
+        ),
+    ],
 )
 JSON = Table(
     "json",
@@ -185,4 +220,4 @@ SHAPES = Table(
         Row("python-run", "`run` in python/bench.py", "--count 100000", python="run"),
     ],
 )
-TABLES = [BROKERS, JUMBO_FRAMES, JSON, SHAPES]
+TABLES = [BROKERS, JUMBO_FRAMES, LONG_LINKS, JSON, SHAPES]
