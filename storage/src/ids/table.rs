@@ -163,9 +163,14 @@ pub(super) struct IdSearch {
     pub(super) since_micros: u64,
     /// How many more pages may be read, and those only from memory. `None`: the search may block.
     pub(super) reads_left: Option<u32>,
-    /// The ids that have passed the filter of the current table and are not looked up yet, the
-    /// next one last. `None` until that filter has been asked.
-    pub(super) candidates: Option<Vec<usize>>,
+}
+
+/// The ids of a search that have passed the filter of one table.
+#[derive(Debug)]
+pub(super) struct Candidates {
+    summary: Arc<TableSummary>,
+    /// The indices of those that are not looked up yet, the next one last.
+    left: Vec<usize>,
 }
 
 /// Why a search ended early.
@@ -254,29 +259,29 @@ impl IdTable {
         Ok(TableSummary { filter, fences })
     }
 
-    /// Searches for the ids that are not found yet. After `WouldBlock`, the next call continues.
+    /// Asks the filter for the ids of a search.
+    pub(super) fn candidates(&self, search: &IdSearch) -> Result<Candidates, SearchStop> {
+        let summary = self.summary(search.reads_left.is_none())?;
+        let mut left = passing(&summary.filter, &search.hashes, &search.bits);
+        left.reverse();
+        Ok(Candidates { summary, left })
+    }
+
+    /// Looks up the candidates that are not found yet. After `WouldBlock`, the next call continues.
     #[expect(
         clippy::indexing_slicing,
         reason = "a search has a hash and a result per id"
     )]
-    pub(super) fn search(&self, search: &mut IdSearch) -> Result<(), SearchStop> {
-        let summary = self.summary(search.reads_left.is_none())?;
-        let candidates = search.candidates.get_or_insert_with(|| {
-            let mut passing = passing(&summary.filter, &search.hashes, &search.bits);
-            passing.reverse();
-            passing
-        });
-        if search.reads_left.is_none() {
-            self.read_ahead(
-                candidates.iter().map(|at| search.hashes[*at]),
-                &summary.fences,
-            );
-        }
-
+    pub(super) fn search(
+        &self,
+        search: &mut IdSearch,
+        candidates: &mut Candidates,
+    ) -> Result<(), SearchStop> {
+        let Candidates { summary, left } = candidates;
         let since = search.since_micros;
         let counts = |found: &IdPosition| found.offset < self.end && found.time.micros() >= since;
         let mut last: Option<Page> = None;
-        while let Some(&at) = candidates.last() {
+        while let Some(&at) = left.last() {
             let (id, hash, found) = (&search.ids[at], &search.hashes[at], &mut search.found[at]);
             *found = found.or_else(|| records::find(last.as_ref()?, *id, counts));
             if found.is_none() {
@@ -285,18 +290,19 @@ impl IdTable {
                     *found = found.or_else(|| records::find(page, *id, counts));
                 }
             }
-            candidates.pop();
+            left.pop();
         }
-        search.candidates = None;
         Ok(())
     }
 
     /// Lets the device read the pages of the index together, instead of one after the other. Linux
     /// begins a read although it must not wait. A page in memory ends that, as the others probably
     /// are there too. So does an error, which the search then reports.
-    fn read_ahead(&self, hashes: impl Iterator<Item = u64>, fences: &[u64]) {
-        for hash in hashes {
-            let number = self.shape.id_pages + first_index_page(hash, fences) as u64;
+    #[expect(clippy::indexing_slicing, reason = "a search has a hash per id")]
+    pub(super) fn read_ahead(&self, search: &IdSearch, candidates: &Candidates) {
+        for at in &candidates.left {
+            let page = first_index_page(search.hashes[*at], &candidates.summary.fences);
+            let number = self.shape.id_pages + page as u64;
             if !matches!(self.pages.read_one(number, false), Ok(None)) {
                 return;
             }
