@@ -71,6 +71,16 @@ pub const FEATURE_MEMBER_STATE: u64 = 16_384;
 #[doc(hidden)]
 pub const FEATURE_WAITS: u64 = 32_768;
 
+/// The bit in `features` of a broker that takes one small batch directly behind the StreamOpen of a
+/// PRODUCE stream, and of a client that may send one.
+#[doc(hidden)]
+pub const FEATURE_FIRST_BATCH: u64 = 65_536;
+
+/// The longest batch that may be sent before its stream is accepted. Until then it waits in QUIC's
+/// window, where the broker does not count its memory.
+#[doc(hidden)]
+pub const FIRST_BATCH_BYTES_MAX: usize = 8_000;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

@@ -9,7 +9,7 @@ use quinn::{Endpoint, RecvStream, SendStream};
 use quorate_protocol::{
     AckLevel, Acks, BatchBuilder, BatchIdentity, Body, Bounded, CreateTopic, Credit, ErrorCode,
     FRAME_HEADER_LEN, FrameHeader, Hello, HelloAck, InitProducer, InstanceId, Kind, Limits,
-    Message, MessageId, MetadataReply, MetadataRequest, Op, PartitionId, ProduceParams,
+    Message, MessageId, MetadataReply, MetadataRequest, Offset, Op, PartitionId, ProduceParams,
     ProducerGranted, PublishHeader, ReadParams, RecordBatch, RecordDraft, Reply, Request, Sequence,
     SlowPolicy, Start, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams, Text,
     TopicCreated, TopicId, TopicSettings, Until, records,
@@ -303,6 +303,30 @@ impl Client {
             topic,
             granted,
             accept,
+            next: 0,
+        }
+    }
+
+    /// A producer whose stream has no answer yet.
+    pub(crate) async fn hasty_producer(
+        &self,
+        topic: TopicId,
+        granted: ProducerGranted,
+    ) -> Producer {
+        let params = ProduceParams {
+            producer: granted.producer,
+            epoch: granted.epoch,
+        };
+        Producer {
+            pipe: self.open(StreamType::PRODUCE, topic, &params).await,
+            topic,
+            granted,
+            accept: StreamAccept {
+                start: Offset::ZERO,
+                log_start: Offset::ZERO,
+                high_watermark: Offset::ZERO,
+                credit: Credit::new(0),
+            },
             next: 0,
         }
     }

@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use quorate_protocol::{
-    AckLevel, Acks, ErrorCode, Nack, Offset, ProduceParams, ProducerEpoch, ProducerId,
-    PublishHeader, Rewind, Sequence, StreamType, Term,
+    AckLevel, Acks, ErrorCode, Nack, Offset, ProduceParams, ProducerEpoch, ProducerGranted,
+    ProducerId, PublishHeader, Rewind, Sequence, StreamAccept, StreamReject, StreamType, Term,
 };
 
 use crate::world::{Site, broker_and_client};
@@ -38,6 +38,31 @@ async fn batches_are_acked_in_order_with_their_offsets() {
             .all(|ack| ack.level == AckLevel::QUORUM && !ack.duplicate)
     );
     assert!(acks[0].term > Term::ZERO);
+}
+
+#[quorate_tests::test]
+async fn batch_behind_the_request_for_a_stream_is_appended_only_if_that_is_accepted() {
+    let site = Site::new();
+    let (_broker, mut client) = broker_and_client(&site).await;
+    let topic = client.create_topic("orders").await;
+    let granted = client.producer(topic).await.granted;
+    let foreign = ProducerGranted {
+        producer: ProducerId::new(granted.producer.get() ^ (1 << 40)),
+        ..granted
+    };
+
+    let mut refused = client.hasty_producer(topic, foreign).await;
+    let batch = refused.batch(0, &["refused"]);
+    refused.send_batch(&batch, AckLevel::QUORUM).await;
+    let _: StreamReject = refused.pipe.expect().await;
+
+    let mut accepted = client.hasty_producer(topic, granted).await;
+    accepted.send(&["accepted"]).await;
+    let _: StreamAccept = accepted.pipe.expect().await;
+    assert_eq!(
+        accepted.acks().await.acks[0].base_offset,
+        Some(Offset::ZERO)
+    );
 }
 
 #[quorate_tests::test]
@@ -197,8 +222,8 @@ async fn producer_with_an_older_epoch_is_fenced() {
     let name = Some(quorate_protocol::Text::clipped("till-7"));
     let wanted = quorate_protocol::InitProducer { name, resume: None };
     let op = quorate_protocol::Op::INIT_PRODUCER;
-    let old: quorate_protocol::ProducerGranted = client.ask(op, &wanted).await;
-    let new: quorate_protocol::ProducerGranted = client.ask(op, &wanted).await;
+    let old: ProducerGranted = client.ask(op, &wanted).await;
+    let new: ProducerGranted = client.ask(op, &wanted).await;
     assert_eq!(old.producer, new.producer);
     assert!(new.epoch > old.epoch);
     let mut newer = client.producer_as(topic, new).await;

@@ -9,10 +9,10 @@ use quorate_net::connecting::while_receiving;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS,
-    FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message,
-    PROTOCOL_VERSION, TaggedReply, Text,
+    FEATURE_CLUSTER_ID, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH,
+    FEATURE_FIRST_BATCH, FEATURE_JOBS, FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject,
+    InstanceId, Kind, Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -470,6 +470,7 @@ impl Dialer {
                 | FEATURE_DELIVERIES
                 | FEATURE_MEMBER_STATE
                 | FEATURE_WAITS
+                | FEATURE_FIRST_BATCH
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

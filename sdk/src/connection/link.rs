@@ -10,9 +10,9 @@ use quinn::VarInt;
 use quorate_protocol::internal::{micros, millis_u32};
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_DELIVERIES,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_MEMBER_STATE, FEATURE_PATTERNS,
-    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc,
-    StreamAccept, StreamOpen, StreamReject, StreamType, Text,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_FIRST_BATCH, FEATURE_JOBS, FEATURE_MEMBER_STATE,
+    FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
+    Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -76,6 +76,8 @@ pub(crate) struct Link {
     pub(crate) knows_spools: bool,
     /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
     pub(crate) counts_retention: bool,
+    /// Whether the broker has `FEATURE_FIRST_BATCH`.
+    pub(crate) takes_first_batch: bool,
     /// Whether the broker has `FEATURE_CALLERS`.
     knows_callers: bool,
     executor: ClientRuntime,
@@ -127,6 +129,14 @@ pub(crate) struct Stream {
     /// The shortest one until then: that of the network, without time in queues.
     pub(crate) rtt_min: Duration,
     _slot: OwnedSemaphorePermit,
+}
+
+/// What a broker says to a new stream.
+#[derive(Debug)]
+pub(crate) enum StreamAnswer {
+    Accepted(Box<Stream>),
+    /// It has acted on no frame of the stream.
+    Refused(Rejected),
 }
 
 /// Why a stream was not opened.
@@ -225,6 +235,7 @@ impl Link {
             knows_member_state: ack.features & FEATURE_MEMBER_STATE != 0,
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
+            takes_first_batch: ack.features & FEATURE_FIRST_BATCH != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
             executor,
             congested,
@@ -400,13 +411,27 @@ impl Link {
         open: &StreamOpen,
         priority: i32,
     ) -> Result<Stream, Rejected> {
-        let (mut sender, mut receiver) = self.open_raw(open, priority).await?;
+        let (sender, receiver) = self.open_raw(open, priority).await?;
+        match self.answer(slot, sender, receiver).await? {
+            StreamAnswer::Accepted(stream) => Ok(*stream),
+            StreamAnswer::Refused(rejected) => Err(rejected),
+        }
+    }
+
+    /// Waits for the broker's answer to a stream from [`Self::open_raw`].
+    pub(crate) async fn answer(
+        &self,
+        slot: OwnedSemaphorePermit,
+        mut sender: FrameSender,
+        mut receiver: FrameReceiver,
+    ) -> Result<StreamAnswer> {
         let Some(frame) = receiver.next().await? else {
             let message = format!("{} ended a new stream without an answer", self.address);
-            return Err(Error::new(ErrorCode::LEADER_UNKNOWN, message).into());
+            return Err(Error::new(ErrorCode::LEADER_UNKNOWN, message));
         };
+
         match frame.header.kind {
-            Kind::STREAM_ACCEPT => Ok(Stream {
+            Kind::STREAM_ACCEPT => Ok(StreamAnswer::Accepted(Box::new(Stream {
                 accept: frame.decode()?,
                 sender,
                 receiver,
@@ -420,17 +445,15 @@ impl Link {
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
                 _slot: slot,
-            }),
+            }))),
             Kind::STREAM_REJECT => {
                 sender.finish();
-                Err(self.rejection(&frame))
+                Ok(StreamAnswer::Refused(self.rejection(&frame)))
             }
             kind => {
                 receiver.stop();
                 let message = format!("unexpected frame {kind:?} in answer to a new stream");
-                Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message)
-                    .at(&self.address)
-                    .into())
+                Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message).at(&self.address))
             }
         }
     }

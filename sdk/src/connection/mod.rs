@@ -25,7 +25,7 @@ pub(crate) use dial::{Dialer, Dialled};
 pub use environment::Environment;
 pub(crate) use frames::{BusyMeter, Frame, FrameReceiver, FrameSender};
 pub(crate) use identity::Identity;
-pub(crate) use link::{Link, Rejected, Stream};
+pub(crate) use link::{Link, Rejected, Stream, StreamAnswer};
 pub(crate) use renewal::CertificateFile;
 pub use validity::renewal_help;
 

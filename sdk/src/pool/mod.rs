@@ -312,12 +312,18 @@ impl Pool {
         priority: i32,
     ) -> Result<Stream, Rejected> {
         let (link, slot) = self.stream_slot(broker).await?;
-        let timeout = self.options.request_timeout;
-        match self
-            .executor
-            .timeout(timeout, link.open(slot, open, priority))
+        self.opened_in_time(&link, link.open(slot, open, priority))
             .await
-        {
+    }
+
+    /// Gives a broker the request timeout to answer a new stream.
+    pub(crate) async fn opened_in_time(
+        &self,
+        link: &Link,
+        opening: impl Future<Output = Result<Stream, Rejected>>,
+    ) -> Result<Stream, Rejected> {
+        let timeout = self.options.request_timeout;
+        match self.executor.timeout(timeout, opening).await {
             Ok(opened) => opened,
             Err(_) => {
                 let message = format!("{} did not answer a new stream in time", link.address);

@@ -12,6 +12,7 @@ mod failures;
 mod kept;
 mod lane;
 mod message_limit;
+mod opening;
 mod partitioner;
 mod permit;
 mod precheck;

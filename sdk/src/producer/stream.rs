@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::connection::{BusyMeter, FrameReceiver, FrameSender, Rejected, Stream};
 use crate::core::ANSWER_WAIT;
 use crate::error::{Error, Result};
-use crate::producer::lane::{Lane, NextStep};
+use crate::producer::lane::{Lane, NextStep, OutgoingBatch};
 use crate::producer::window::NackEffect;
 use crate::record::level::AckLevel;
 use crate::timeouts::congested_time::StarvationMeter;
@@ -29,13 +29,11 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
     let Stream {
         mut sender,
         mut receiver,
-        accept,
         broker,
         rtt_min,
         ..
     } = stream;
     let core = &lane.context.core;
-    lane.window.lock().reopen(accept.credit);
     lane.set_round_trip(rtt_min);
     let mut reading = AnswerReader {
         lane,
@@ -62,24 +60,12 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
 
 async fn write(lane: &Lane, sender: &mut FrameSender, broker: BrokerId) -> Result<()> {
     let core = &lane.context.core;
-    let common = PublishHeader {
-        level: lane.context.level.to_wire(),
-        flags: 0,
-        deadline_ms: millis_u32(core.options.client.request_timeout),
-        expect_offset: None,
-    };
     let mut stall = StallDetector::of(broker, sender.busy_meter());
     loop {
         let now = core.clock.monotonic();
         match lane.next_step(now) {
-            NextStep::Publish { batch, condition } => {
-                let header = match condition {
-                    Some(condition) => condition.demanded_in(common),
-                    None => common,
-                };
-                let len = u32::try_from(batch.len()).unwrap_or(u32::MAX);
-                let prefix = Bytes::copy_from_slice(&header.frame_prefix(len));
-                let mut pieces = [prefix, batch];
+            NextStep::Publish(batch) => {
+                let mut pieces = publish_frame(lane, batch);
                 // Other batches must expire in time even while a write is blocked.
                 while_expiring(lane, &mut stall, sender.send_pieces(&mut pieces)).await?;
                 if lane.context.level == AckLevel::None {
@@ -99,6 +85,24 @@ async fn write(lane: &Lane, sender: &mut FrameSender, broker: BrokerId) -> Resul
             }
         }
     }
+}
+
+/// The pieces of the frame that carries a batch.
+pub(super) fn publish_frame(lane: &Lane, batch: OutgoingBatch) -> [Bytes; 2] {
+    let common = PublishHeader {
+        level: lane.context.level.to_wire(),
+        flags: 0,
+        deadline_ms: millis_u32(lane.context.core.options.client.request_timeout),
+        expect_offset: None,
+    };
+    let header = match batch.condition {
+        Some(condition) => condition.demanded_in(common),
+        None => common,
+    };
+
+    let len = u32::try_from(batch.bytes.len()).unwrap_or(u32::MAX);
+    let prefix = Bytes::copy_from_slice(&header.frame_prefix(len));
+    [prefix, batch.bytes]
 }
 
 async fn wait(lane: &Lane, until: Duration) {

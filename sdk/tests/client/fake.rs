@@ -64,6 +64,12 @@ struct State {
     behaviors: BTreeMap<u16, LeaderBehavior>,
     redirects: BTreeMap<u16, u16>,
     sends_updates: bool,
+    /// The feature bits of new connections.
+    features: u64,
+    /// The brokers that do not answer a new stream yet.
+    holding: BTreeSet<u16>,
+    /// The requests that brokers have received on control streams.
+    requests: Vec<Op>,
     leaving: BTreeMap<u16, u16>,
     /// The brokers that accept no client.
     refusing: BTreeSet<u16>,
@@ -356,6 +362,27 @@ impl FakeCluster {
         self.shared.change(|state| state.retry_after_ms = millis);
     }
 
+    /// Makes new connections have these feature bits.
+    pub(crate) fn set_features(&self, features: u64) {
+        self.shared.change(|state| state.features = features);
+    }
+
+    /// Makes a broker keep back its answers to new streams, or send them.
+    pub(crate) fn hold_streams(&self, broker: u16, holds: bool) {
+        self.shared.change(|state| {
+            if holds {
+                state.holding.insert(broker)
+            } else {
+                state.holding.remove(&broker)
+            }
+        });
+    }
+
+    /// Whether a broker has received such a request on a control stream.
+    pub(crate) fn has_received(&self, op: Op) -> bool {
+        self.shared.state.lock().requests.contains(&op)
+    }
+
     /// Stops a broker without closing its connections.
     pub(crate) fn kill(&mut self, broker: u16) {
         let (kill, thread) = self.threads.remove(&broker).unwrap();
@@ -526,6 +553,7 @@ impl FakeStream {
                     match header.kind {
                         Kind::REQUEST => {
                             let request = Request::decode_frame(&header, &body).ok()?;
+                            self.shared.state.lock().requests.push(request.op);
                             if request.op == Op::METADATA {
                                 self.shared.state.lock().metadata_requests += 1;
                             }
@@ -585,9 +613,10 @@ impl FakeStream {
     }
 
     fn hello_ack(&self) -> HelloAck {
+        let state = self.shared.state.lock();
         HelloAck {
             version: 1,
-            features: 0,
+            features: state.features,
             kinds: Bounded::empty(),
             cluster: Text::clipped("test"),
             broker: BrokerId::new(self.id),
@@ -598,7 +627,7 @@ impl FakeStream {
             max_streams: 100,
             keepalive_ms: 10_000,
             topology_epoch: 1,
-            brokers: self.shared.state.lock().brokers(),
+            brokers: state.brokers(),
             now: HybridTime::ZERO,
         }
     }
@@ -677,6 +706,10 @@ impl FakeStream {
                 state.retry_after_ms,
             )
         });
+        let mut version = self.shared.version.subscribe();
+        while self.shared.state.lock().holding.contains(&self.id) {
+            version.changed().await.ok()?;
+        }
         if !leads {
             let reject = StreamReject {
                 code: ErrorCode::NOT_LEADER,

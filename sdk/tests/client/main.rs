@@ -19,6 +19,7 @@ mod failover;
 mod fake;
 mod faults;
 mod filter;
+mod first_receipt;
 mod flush;
 mod hosting;
 mod identity;

@@ -10,9 +10,10 @@ use quorate_net::memory::MemoryPermit;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_MEMBER_STATE,
-    FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, FEATURE_WAITS,
-    Hello, HelloAck, HelloReject, HybridTime, Limits, Message, ReplicaId, TaggedReply, Text,
+    FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_FIRST_BATCH, FEATURE_JOBS,
+    FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
+    FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message,
+    ReplicaId, TaggedReply, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -164,6 +165,7 @@ fn negotiate(
                 | FEATURE_DELIVERIES
                 | FEATURE_MEMBER_STATE
                 | FEATURE_WAITS
+                | FEATURE_FIRST_BATCH
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

@@ -112,6 +112,10 @@ fn resent(window: &mut Window) -> usize {
     std::iter::from_fn(|| window.resend()).count()
 }
 
+fn unsent() -> Error {
+    Error::new(ErrorCode::TIMEOUT, "not sent")
+}
+
 #[test]
 fn refusal_keeps_the_doubt_about_earlier_attempts() {
     let mut window = window();
@@ -331,7 +335,7 @@ fn batch_refused_until_it_expires_is_not_applied() {
     window.nack(&nack(3, 3, ErrorCode::DISK_FULL), WAIT);
     window.batches[2].deadline = Duration::from_secs(60);
     let late = Duration::from_secs(31);
-    let answered = window.take_refused(late);
+    let answered = window.take_refused(late, &unsent());
     let [(sent, Settled::Failed(error))] = answered.as_slice() else {
         panic!("{answered:?}");
     };
@@ -342,7 +346,11 @@ fn batch_refused_until_it_expires_is_not_applied() {
     assert_eq!(window.take_rewind(), Some(Sequence::new(3)));
     // After the batch is sent again, its outcome is unknown.
     assert_eq!(resent(&mut window), 1);
-    assert!(window.take_refused(Duration::from_secs(61)).is_empty());
+    assert!(
+        window
+            .take_refused(Duration::from_secs(61), &unsent())
+            .is_empty()
+    );
 }
 
 #[test]
@@ -352,7 +360,7 @@ fn batch_refused_by_a_draining_broker_is_not_applied() {
     let effect = window.nack(&nack(3, 5, ErrorCode::DRAINING), WAIT);
     assert!(matches!(effect, NackEffect::End(_)));
     let late = Duration::from_secs(31);
-    assert_eq!(window.take_refused(late).len(), 1);
+    assert_eq!(window.take_refused(late, &unsent()).len(), 1);
     assert_eq!((bases(&window), window.expire(late).len()), (vec![0, 3], 2));
 }
 
@@ -364,7 +372,7 @@ fn refusal_after_an_unanswered_attempt_stays_unknown() {
     resent(&mut window);
     window.nack(&nack(0, 0, ErrorCode::DISK_FULL), WAIT);
     let late = Duration::from_secs(31);
-    assert!(window.take_refused(late).is_empty());
+    assert!(window.take_refused(late, &unsent()).is_empty());
     assert_eq!(window.expire(late).len(), 1);
 }
 
