@@ -1,5 +1,5 @@
 //! How a broker starts if a file of its data directory is missing, empty, stale, or from another
-//! broker: the table in `docs/internals/storage.md`, row by row.
+//! broker: the table in `storage/FORMAT.md`, row by row.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -324,7 +324,7 @@ fn each_missing_or_old_file_has_its_documented_effect() {
 
 #[quorate_tests::test]
 fn storage_document_has_the_effect_of_each_file() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/storage.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/FORMAT.md");
     let document = fs::read_to_string(path).unwrap();
     let heading = format!("| file | {} |", CHANGES.join(" | "));
     let rows = ROWS.iter().map(|row| {
@@ -332,9 +332,6 @@ fn storage_document_has_the_effect_of_each_file() {
         format!("| {} | {} |", row.name, results.join(" | "))
     });
     for line in [heading].into_iter().chain(rows) {
-        assert!(
-            document.contains(&line),
-            "docs/internals/storage.md lacks:\n{line}"
-        );
+        assert!(document.contains(&line), "storage/FORMAT.md lacks:\n{line}");
     }
 }

@@ -1,4 +1,4 @@
-//! The names and bytes of the files of a backup; `docs/internals/formats.md` describes them.
+//! The names and bytes of the files of a backup; `copy/FORMAT.md` describes them.
 
 pub(crate) mod data_file;
 pub(crate) mod document;

@@ -1,4 +1,4 @@
-//! The tables in `docs/reference/protocol.md` are generated from the source, and its examples are
+//! The tables in `protocol/PROTOCOL.md` are generated from the source, and its examples are
 //! compared with the golden files and the code.
 //!
 //! `cargo xtask generate protocol` rewrites the text between the markers.
@@ -58,7 +58,7 @@ fn crate_dir() -> &'static Path {
 }
 
 fn document() -> PathBuf {
-    crate_dir().join("../docs/reference/protocol.md")
+    crate_dir().join("PROTOCOL.md")
 }
 
 fn source(module: &str) -> String {
@@ -220,7 +220,7 @@ fn protocol_page_is_fresh() {
     }
     assert!(
         stored == expected,
-        "docs/reference/protocol.md is stale: run cargo xtask generate protocol"
+        "protocol/PROTOCOL.md is stale: run cargo xtask generate protocol"
     );
 }
 

@@ -1,5 +1,5 @@
-//! The frames in a spool's files: a header and a record batch. `docs/internals/formats.md` has the
-//! layout.
+//! The frames in a spool's files: a header and a record batch. `sdk/SPOOL-FORMAT.md` specifies
+//! the layout.
 //!
 //! The checksum of a header includes where the frame is, so a frame inside the value of a message
 //! is never taken for one.

@@ -1,7 +1,7 @@
 //! Spools: directories that accept messages without a broker, and forward each exactly once.
 //!
 //! Every message has a number. Each partition stores the number up to which it has the spool's
-//! messages, so the spool's own progress only frees space. `docs/internals/formats.md` explains the
+//! messages, so the spool's own progress only frees space. `sdk/SPOOL-FORMAT.md` explains the
 //! files and the rules.
 
 mod builder;

@@ -1,4 +1,4 @@
-//! What a spool saves beside its messages, and its format. `docs/internals/formats.md` has the
+//! What a spool saves beside its messages, and its format. `sdk/SPOOL-FORMAT.md` specifies the
 //! layout.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
 //! Carries the datagrams of one QUIC connection through a TLS stream: what the client and the
-//! gateway's relay share. `docs/internals/tunnel.md` has the protocol.
+//! gateway's relay share. `internal/net/TUNNEL.md` specifies the protocol.
 
 mod queue;
 mod wire;
