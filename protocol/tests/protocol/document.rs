@@ -1,5 +1,5 @@
-//! The tables in `protocol/PROTOCOL.md` are generated from the source, and its examples are
-//! compared with the golden files and the code.
+//! The tables in `protocol/PROTOCOL.md` and `docs/reference/error-codes.md` are generated from the
+//! source. The examples of the protocol are compared with the golden files and the code.
 //!
 //! `cargo xtask generate protocol` rewrites the text between the markers.
 
@@ -198,30 +198,40 @@ fn errors() -> String {
     table
 }
 
-#[test]
-fn protocol_page_is_fresh() {
-    let stored = fs::read_to_string(document()).unwrap();
+/// Compares each table with the text between its markers, or writes it there if `QUORATE_GENERATE`
+/// is set. `page` is a path from the root of the repository.
+fn check_or_write_tables(page: &str, tables: &[(&str, String)]) {
+    let path = crate_dir().join("..").join(page);
+    let stored = fs::read_to_string(&path).unwrap();
+
     let mut expected = stored.clone();
-    for (name, table) in [
-        ("kinds", kinds()),
-        ("messages", messages()),
-        ("codes", codes()),
-        ("operations", operations()),
-        ("errors", errors()),
-    ] {
+    for (name, table) in tables {
         let (open, close) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));
         let (before, rest) = expected.split_once(&open).unwrap();
         let (_, after) = rest.split_once(&close).unwrap();
         expected = format!("{before}{open}{table}{close}{after}");
     }
+
     if std::env::var_os("QUORATE_GENERATE").is_some() {
-        fs::write(document(), &expected).unwrap();
+        fs::write(&path, &expected).unwrap();
         return;
     }
     assert!(
         stored == expected,
-        "protocol/PROTOCOL.md is stale: run cargo xtask generate protocol"
+        "{page} is stale: run cargo xtask generate protocol"
     );
+}
+
+#[test]
+fn protocol_page_is_fresh() {
+    let tables = [
+        ("kinds", kinds()),
+        ("messages", messages()),
+        ("codes", codes()),
+        ("operations", operations()),
+    ];
+    check_or_write_tables("protocol/PROTOCOL.md", &tables);
+    check_or_write_tables("docs/reference/error-codes.md", &[("errors", errors())]);
 }
 
 #[test]
