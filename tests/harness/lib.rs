@@ -36,6 +36,30 @@
 //! **The C library.** `cargo test` does not build it, so `ffi/tests` calls `cargo build` once, with
 //! the profile and the features of `cargo test --workspace`. Only the library itself is compiled
 //! then.
+//!
+//! **Files.** `ClusterFiles` writes the certificates and configuration files of all brokers. It is
+//! in `sdk/testing` with `BrokerRun`, because the tests of applications get the same brokers from
+//! `quorate-test`.
+//!
+//! **Threads.** Brokers choose their threads by the machine. So that a small machine tests the
+//! pools too, the gateway's tests, two failover tests and one run of `torture` set
+//! `node.threads = 4`. To run any other test as on 16 cores, set `QRT_CORES=16`, which
+//! `quorate serve` takes for the number of its cores, and `MALLOC_ARENA_MAX=128`, which gives glibc
+//! the arenas of such a host. Brokers in the process of a test and in the simulator have one
+//! thread, unless the test sets more.
+//!
+//! **Variables.** These also change a run. `TEST_TIMES_FILE` needs an absolute path.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `QUORATE_BIN` | The tests of processes run this build of `quorate`. |
+//! | `SEEDS=2000` | The replication tests run this many histories. |
+//! | `SEED_FACTOR=4` | They run this many times their usual number, as in CI. |
+//! | `KILLS=100` | `tests/failover` kills this many brokers: 2 by default, and 6 in CI. |
+//! | `QUORATE_FULL_SIZE=1` | Some tests run at their full size, as in the nightly run. |
+//! | `QUORATE_BACKUP_FULL=1` | The tests of backups run their long versions, and twenty sequences instead of two. |
+//! | `QUORATE_BACKUP_ROUNDS=259200` | `cli/tests/backup/age.rs` compares the times of 30 days of rounds with those of one round. |
+//! | `QUORATE_RENEWAL_FULL=1` | `--test cli short_certificates` lets certificates of two minutes expire under load. |
 
 #![forbid(unsafe_code)]
 #![expect(

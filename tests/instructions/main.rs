@@ -1,7 +1,18 @@
 //! Compares the instruction counts of the hot paths with their budgets.
 //!
-//! The counts do not depend on the load of the machine, so that even small regressions are visible.
-//! They do not include the kernel and the disk.
+//! ```sh
+//! cargo test --config tests/simulation/optimised.toml --workspace --bench instructions    # compares with the budgets
+//! cargo xtask generate budgets                                                            # rewrites them
+//! ```
+//!
+//! Valgrind counts the instructions, and more than 5 % above a budget fails. A commit that raises a
+//! budget says what is gained. Unlike a time, a count hardly depends on the load of the machine,
+//! although the brokers' timers add a few percent if the process is starved. The counts do not
+//! include the kernel and the disk.
+//!
+//! The counts are those of the simulator's build, which is optimised but checks for overflows. A
+//! release takes fewer instructions, which
+//! `cargo bench -p quorate-tests --bench instructions` counts without budgets.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,

@@ -1,6 +1,8 @@
 //! The cells of the table of narrow links that need TCP or a command, and therefore real time.
 //!
 //! Each cell has a thread, a network namespace and a link of its own, so they run concurrently.
+//!
+//! `tests/harness/links/mod.rs` has the commands, and what a cell must achieve.
 #![expect(
     clippy::unwrap_used,
     reason = "a failing setup should stop where it fails"

@@ -26,6 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The time in which the writers must end after the faults.
 const ENDING: Duration = Duration::from_secs(120);
 
+/// Racing atomic batches, with and without ids and `expect_end`, are stored whole or not at all
+/// while brokers fail.
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "atomic-batches",
     times: 1,

@@ -29,6 +29,8 @@ const REPLACE_AFTER: Duration = Duration::from_secs(3);
 const LONG_DEAD: Duration = Duration::from_secs(20);
 const BALANCED_WITHIN: Duration = Duration::from_secs(60);
 
+/// One of four brokers stays down. The balancer replaces its replicas, gives it none meanwhile,
+/// fills it when it returns, and comes to rest.
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "lost-broker",
     times: 1,

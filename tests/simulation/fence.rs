@@ -19,6 +19,7 @@ const USUAL_PACE: (u64, u64) = (1, 4);
 const LOAD: Duration = Duration::from_secs(3);
 const AFTERWARDS: Duration = Duration::from_secs(6);
 
+/// No partition changes after a confirmed fence, although the disks are slow.
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "fence-slow-disks",
     times: 1,

@@ -30,6 +30,8 @@ const DISCOVERY: Duration = Duration::from_secs(6);
 /// Brokers are killed once for each delay. A third time would count as a crash loop, after which
 /// leaderships do not return to them.
 pub(crate) const SCENARIOS: &[Scenario] = &[
+    // The network stops carrying jumbo frames under load, with round trips of 2 and 24 ms. No group
+    // elects a leader, and no publish fails.
     Scenario {
         name: "jumbo-frames",
         times: 1,
@@ -40,6 +42,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         ],
         prepare,
     },
+    // As `jumbo-frames`, but with round trips of 26 and 112 ms, where brokers do not use jumbo
+    // frames.
     Scenario {
         name: "jumbo-frames-far",
         times: 1,

@@ -37,18 +37,24 @@ const SILENCES: [(&[Step], Step); 3] = [
 ];
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
+    // A broker that leads 600 of 1,800 partitions is killed. Its partitions elect new leaders, and
+    // no others do.
     Scenario {
         name: "many-elections",
         times: 1,
         steps: &[Step::Wait(2), Step::ManyElections, Step::Served],
         prepare: |_| {},
     },
+    // A broker that leads idle partitions is paused, and its links are cut in each direction. Its
+    // partitions elect, and no others do.
     Scenario {
         name: "idle-elections",
         times: 1,
         steps: &[Step::Wait(2), Step::IdleElections, Step::Served],
         prepare: |_| {},
     },
+    // Each of 150 new partitions elects its preferred leader first, although the brokers need
+    // seconds to open them.
     Scenario {
         name: "large-topic",
         times: 1,

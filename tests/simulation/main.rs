@@ -3,6 +3,62 @@
 //!
 //! One process simulates one seed, and the same seed always gives the same history. Without
 //! arguments this program runs its tests; `--seeds` simulates many seeds, `--seed` one.
+//!
+//! `command.rs` lists the options. A seed that breaks a promise prints the last events, the
+//! promise, and the command that runs it again.
+//!
+//! A simulated host runs until all its tasks wait; then time jumps to the next event. A minute of
+//! three brokers with a few hundred messages a second takes about six seconds of one core.
+//!
+//! # What happens in a history
+//!
+//! The seed chooses the topics, the producers, the subscribers, the members of a consumer group,
+//! sometimes an operator, and the faults:
+//!
+//! * Brokers and applications are killed or suspended, one or all, or all brokers of a zone.
+//! * Machines lose power, also during a write and again while they recover. Any subset of the
+//!   unflushed blocks survives, and files whose directory was not flushed may be missing.
+//! * Links are cut in one or both directions. Datagrams are lost, duplicated, delayed, reordered or
+//!   damaged.
+//! * Disks are slow, stuck or full. Reads fail, writes fail half-way, and flushes fail and lose
+//!   their data.
+//! * On one broker at a time, flushed bytes are corrupted, a completed write is lost or
+//!   misdirected, a file is truncated or missing, an older copy replaces the data directory, or the
+//!   disk is lost. A simulated operator replaces a broker that needs it.
+//! * Clocks jump, and the clock of one broker is hours ahead.
+//! * Leaderships and partitions are moved, by the operator or the balancer. Brokers are drained,
+//!   join and leave, and topics are deleted and created again.
+//!
+//! At the end all faults are repaired. Within ten seconds a new client must be able to publish to
+//! every partition. Every publish and every administrative command must have ended, and the
+//! subscriber must have received everything. The simulator then compares what clients were told
+//! with what can be read, and the logs of all replicas with each other. It also checks the
+//! guarantees of groups, order, compaction, zones and copies of topics.
+//!
+//! In some histories each broker has only 6 MiB of memory, and must serve a larger burst after the
+//! faults. That finds memory permits that were never returned.
+//!
+//! With many seeds, the last lines say how often each fault happened, and how often brokers did
+//! something rare, such as cutting off a torn write or rebuilding a replica. A run of a hundred
+//! seeds fails if one of these never happened.
+//!
+//! # What the simulator does not cover
+//!
+//! * It measures no speed, because time moves in steps of a millisecond, and simulated work takes
+//!   no CPU time. `broker/tests/attacks/admission.rs` checks how a busy broker admits clients.
+//! * It has one thread, so it finds no data race.
+//! * Its applications use the Rust client, and it runs no HTTP gateway, but only imitates callers
+//!   of `take`. `gateway/tests/gateway/slow_clients.rs` has slow HTTP clients, and counts failures
+//!   but no rate.
+//! * Segmentation offload, the MTU of routes and real disks are left to `tests/cluster`.
+//! * It does not damage what only the latest flush of a file covered, because that loss looks like
+//!   a torn write.
+//! * On topics that are flushed later, only one broker loses power at a time. Of the guarantees of
+//!   groups, order and compaction, only G2, G5 and C14 are checked there, with the progress of
+//!   groups and the order of a closed range.
+//! * After a fault on all replicas, deleted message ids, keys and compacted records need not
+//!   return, and neither need the records that were acknowledged in the first 10 s after a
+//!   deletion. These histories are too short for a second pass of the scrubber.
 
 #![expect(
     clippy::unwrap_used,

@@ -21,6 +21,8 @@ const PARTITIONS: u32 = 12;
 const VALUE_BYTES: usize = 600_000;
 const WATCHED: [Purpose; 2] = [Purpose::Producers, Purpose::Readers];
 
+/// Brokers with 6 MiB store and deliver larger bursts, also while one is down. Producers and
+/// readers wait for memory.
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "little-memory",
     times: 1,

@@ -2,6 +2,10 @@
 //!
 //! They are edits of a copy of the source, so that the product does not contain them. One build
 //! contains all of them; the environment variable `PLANTED` activates one.
+//!
+//! A seed or a scenario must pass without the bug and break a promise with it. `.ci/run nightly
+//! hunt` prints how many seeds each bug took, and fails if 500 do not detect one. The ordinary
+//! tests check only that each edit still finds its text.
 
 mod atomic;
 mod balancer;

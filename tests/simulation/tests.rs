@@ -123,12 +123,47 @@ fn options_are_not_ignored() -> Result<(), String> {
     }
 }
 
+/// A name such as `nats-7564` does not say what the scenario checks, so each needs a comment.
 fn scenarios_are_documented() -> Result<(), String> {
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/testing.md");
-    let document = fs::read_to_string(document).unwrap();
+    let source = source_below(&Path::new(env!("CARGO_MANIFEST_DIR")).join("simulation"));
+    let lines: Vec<_> = source.lines().map(str::trim_start).collect();
+
     let names = disasters::all().map(|one| one.name);
-    let mut missing = names.filter(|name| !document.contains(&format!("| `{name}` |")));
-    missing.next().map_or(Ok(()), |name| Err(name.to_owned()))
+    let missing: Vec<_> = names.filter(|name| !has_comment(&lines, name)).collect();
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("no comment above the scenarios {missing:?}"))
+    }
+}
+
+/// Whether a comment precedes the scenario. Its name is in its first or its second line.
+fn has_comment(lines: &[&str], name: &str) -> bool {
+    let in_first_line = format!("scenario(\"{name}\",");
+    let in_second_line = format!("\"{name}\",");
+    lines.windows(3).any(|window| {
+        let [above, first, second] = window else {
+            return false;
+        };
+        let opens = *first == "scenario(" || first.ends_with("Scenario {");
+        let is_named =
+            first.starts_with(&in_first_line) || (opens && second.ends_with(&in_second_line));
+        is_named && above.starts_with("//")
+    })
+}
+
+/// The text of all Rust files in a directory and its subdirectories.
+fn source_below(directory: &Path) -> String {
+    let mut source = String::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            source.push_str(&source_below(&path));
+        } else if path.extension().is_some_and(|kind| kind == "rs") {
+            source.push_str(&fs::read_to_string(path).unwrap());
+        }
+    }
+    source
 }
 
 /// Compares the traces, which include checksums of the encrypted bytes; reports the first

@@ -7,7 +7,7 @@ use crate::source;
 
 const PROMISES: &str = "docs/reference/exact-guarantees.md";
 const SUMMARY: &str = "docs/guarantees.md";
-const TESTS: &str = "docs/internals/tests-of-guarantees.md";
+const TESTS: &str = "tests/GUARANTEES.md";
 
 /// The promises whose rows say that they have no test.
 const UNTESTED: [&str; 2] = ["O11", "O9"];

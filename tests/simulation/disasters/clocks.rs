@@ -5,7 +5,8 @@ use crate::scenario::Scenario;
 use crate::scenario::Step::{ClockAhead, Kill, PowerCut, Served, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
-    // Each broker leads for a while, including the one with the wrong clock.
+    // In YugabyteDB: One machine with a fast clock could stop a whole cluster.
+    // Here: Each broker leads for a while, including the one with the wrong clock.
     scenario(
         "yugabyte-31160",
         1,

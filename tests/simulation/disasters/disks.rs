@@ -8,13 +8,14 @@ use crate::scenario::Step::{
 };
 
 pub(super) const ALL: &[Scenario] = &[
-    // Power cuts while the journal has entries, and after a rotation has removed them.
+    // All machines lose power while the journal has entries, and again after a rotation.
     scenario(
         "journal-power-cuts",
         1,
         &[Wait(5), PowerCutAll, Wait(35), PowerCutAll, Served],
     )
     .with(|plan| plan.partitions = 4),
+    // A broker restores entries from its journal on a full disk.
     scenario(
         "journal-full-disk",
         1,
@@ -32,6 +33,7 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(|plan| plan.partitions = 4),
+    // A broker that has lost a file of its journal does not take part with incomplete logs.
     scenario(
         "journal-missing",
         1,
@@ -45,6 +47,7 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(|plan| plan.partitions = 4),
+    // A broker with a flipped bit in its journal does not take part with incomplete logs.
     scenario(
         "journal-damaged",
         1,
@@ -58,6 +61,7 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(|plan| plan.partitions = 4),
+    // In Iggy: Records that were half written before a crash reappeared at the next start.
     scenario(
         "iggy-3946",
         1,
@@ -71,7 +75,8 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
-    // A damaged index contradicts its log.
+    // In Iggy: An index ahead of its log made a server give up a healthy partition.
+    // Here: A damaged index contradicts its log.
     scenario(
         "iggy-3970",
         1,
@@ -90,6 +95,7 @@ pub(super) const ALL: &[Scenario] = &[
         plan.partitions = 1;
         plan.pace = 10;
     }),
+    // In Iggy: A flush through a newly opened file reported success for writes that were lost.
     scenario(
         "iggy-4135",
         3,
@@ -106,6 +112,7 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     ),
+    // In Iggy: Each start added the index entries once more.
     scenario(
         "iggy-1887",
         1,
@@ -119,7 +126,8 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
-    // After a failed flush, a successful second one does not mean that the data is durable.
+    // In PostgreSQL: A failed flush was retried, and the success of the retry was trusted.
+    // Here: After a failed flush, a successful second one does not mean that the data is durable.
     scenario(
         "fsyncgate",
         1,
@@ -135,6 +143,7 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
+    // In RocksDB: The result of a flush was ignored.
     scenario(
         "rocksdb-2495",
         4,

@@ -5,7 +5,10 @@ use crate::scenario::Scenario;
 use crate::scenario::Step::{FailWrite, Kill, PauseClient, PowerCut, Reorder, Served, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
-    // The last running replica lacks records, and the others must not truncate theirs to match it.
+    // In Kafka: The last replica in sync lost data in a crash, led again, and made the others
+    // delete theirs.
+    // Here: The last running replica lacks records, and the others must not truncate theirs to
+    // match it.
     scenario(
         "kip-966",
         1,
@@ -22,7 +25,9 @@ pub(super) const ALL: &[Scenario] = &[
             Start(3),
         ],
     ),
-    // Producers get an error that does not say whether the batch was written.
+    // In Kafka: Clients did not know an error code and stored records twice in spite of
+    // idempotence.
+    // Here: Producers get an error that does not say whether the batch was written.
     scenario(
         "kafka-14034",
         5,
@@ -35,7 +40,9 @@ pub(super) const ALL: &[Scenario] = &[
             FailWrite(3),
         ],
     ),
-    // Delayed messages arrive after other brokers have become leaders.
+    // In Bufstream: A control message that was delayed for a long time took effect on a newer
+    // operation.
+    // Here: Delayed messages arrive after other brokers have become leaders.
     scenario(
         "bufstream-late-control",
         4,
@@ -52,6 +59,7 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     ),
-    // No faults for a long time.
+    // In Bufstream: Confirmed writes were lost and clients hung without any fault.
+    // Here: No faults for a long time.
     scenario("bufstream-calm", 1, &[Wait(600), Served]).with(|plan| plan.pace = 100),
 ];

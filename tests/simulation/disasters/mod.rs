@@ -1,6 +1,12 @@
 //! Scenarios that replay known failures of other systems, named after their issue numbers.
 //!
-//! `docs/internals/testing.md` describes what happened there.
+//! Each must end like any history: acknowledged records exist once, in order, on all replicas. The
+//! comment above a scenario says what happened in the other system, or what the scenario checks; a
+//! test demands that comment.
+//!
+//! Closing a client while other threads use it crashed whole applications elsewhere
+//! (`tigerbeetle-close-race`). Here that is a test of the C library,
+//! `close_ends_calls_of_other_threads`.
 
 mod clocks;
 mod disks;

@@ -9,9 +9,13 @@ use crate::scenario::Step::{
 };
 
 pub(super) const ALL: &[Scenario] = &[
-    // Every replica loses its unflushed records.
+    // In NATS: Messages were confirmed before they reached a disk; machines that crashed together
+    // lost them, or a whole stream.
+    // Here: Every replica loses its unflushed records.
     scenario("nats-7564", 5, &[Wait(3), PowerCutAll, Wait(3)]),
-    // The replica with all records is paused while the others lose theirs and elect a leader.
+    // In NATS: One power failure left replicas that permanently disagreed about which confirmed
+    // messages exist.
+    // Here: The replica with all records is paused while the others lose theirs and elect a leader.
     scenario(
         "nats-7567",
         1,
@@ -28,7 +32,8 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
-    // Records are damaged on one replica, which then may become leader.
+    // In NATS: Bits that flipped on a minority of disks cost many confirmed messages.
+    // Here: Records are damaged on one replica, which then may become leader.
     scenario(
         "nats-7549",
         1,
@@ -43,7 +48,8 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     ),
-    // The same for the metadata.
+    // In NATS: Nodes with damaged metadata deleted the data of a healthy stream.
+    // Here: The same for the metadata.
     scenario(
         "nats-7556",
         1,
@@ -58,6 +64,8 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     ),
+    // In NATS: A metadata snapshot that could not be read made servers treat every stream as an
+    // orphan and delete it.
     scenario(
         "nats-4410",
         1,
@@ -72,6 +80,7 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     ),
+    // In NATS: After a few kills the cluster had no record of the stream.
     scenario(
         "nats-6888",
         12,
@@ -86,6 +95,7 @@ pub(super) const ALL: &[Scenario] = &[
             Wait(2),
         ],
     ),
+    // In NATS: A power cut reset the sequence numbers of a stream to zero.
     scenario(
         "nats-2055",
         4,
@@ -99,8 +109,12 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
+    // In NATS: A consumer's saved position lay beyond the end of the stream after a power cut, so
+    // new messages were skipped.
     scenario("nats-5412", 4, &[Wait(3), PowerCutAll, KillClient, Wait(4)]),
-    // Members change while brokers are isolated, killed, and lose a disk.
+    // In NATS: Confirmed messages were lost when a node was removed during kills and a network
+    // partition.
+    // Here: Members change while brokers are isolated, killed, and lose a disk.
     scenario(
         "nats-7545",
         8,
@@ -120,7 +134,8 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(replace_brokers),
-    // A hundred membership changes without other faults.
+    // In NATS: It was unclear whether many joining and leaving members lose messages.
+    // Here: A hundred membership changes without other faults.
     scenario("nats-membership", 1, &[Wait(600), Served]).with(|plan| {
         replace_brokers(plan);
         plan.pace = 100;

@@ -7,7 +7,9 @@ use crate::scenario::Step::{
 };
 
 pub(super) const ALL: &[Scenario] = &[
-    // A topic is deleted and created again while a broker with a replica is down.
+    // In RabbitMQ: A replica was offline while its queue was deleted and created again; then it
+    // became leader and delivered the old messages.
+    // Here: A topic is deleted and created again while a broker with a replica is down.
     scenario(
         "rabbit-12366",
         5,
@@ -23,6 +25,7 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(recreate_topics),
+    // In RabbitMQ: After a time-out a new queue stayed unusable.
     scenario(
         "rabbit-13828",
         6,
@@ -37,6 +40,7 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(recreate_topics),
+    // In RabbitMQ: All replicas remained followers for two days.
     scenario(
         "rabbit-13135",
         10,
@@ -52,6 +56,8 @@ pub(super) const ALL: &[Scenario] = &[
             Start(3),
         ],
     ),
+    // In RabbitMQ: A follower rejected an entry because of its term again and again, and consumers
+    // waited.
     scenario(
         "rabbit-14675",
         4,
@@ -72,6 +78,7 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
+    // In RabbitMQ: A restarted node created a new, empty member instead of rejoining.
     scenario(
         "rabbit-15725",
         1,
@@ -86,6 +93,7 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     ),
+    // In RabbitMQ: Clusters lost confirmed messages after a network partition.
     scenario(
         "rabbit-2014",
         4,

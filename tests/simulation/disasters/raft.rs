@@ -8,7 +8,8 @@ use crate::scenario::Step::{
 };
 
 pub(super) const ALL: &[Scenario] = &[
-    // Members change while the leader is isolated.
+    // In Openraft: A leader could commit a membership change at once, with the wrong majority.
+    // Here: Members change while the leader is isolated.
     scenario(
         "openraft-364",
         6,
@@ -24,7 +25,8 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(replace_brokers),
-    // A leader has uncommitted entries that the others lack; they continue without it.
+    // In Openraft: A leader counted entries as committed that no majority had.
+    // Here: A leader has uncommitted entries that the others lack; they continue without it.
     scenario(
         "openraft-1802",
         3,
@@ -41,7 +43,9 @@ pub(super) const ALL: &[Scenario] = &[
             Wait(3),
         ],
     ),
-    // A replica that lacks entries starts an election.
+    // In Openraft: A response that only repeated a vote for a candidate could count as a vote
+    // although no logs had been compared.
+    // Here: A replica that lacks entries starts an election.
     scenario(
         "openraft-1220",
         3,
@@ -55,7 +59,8 @@ pub(super) const ALL: &[Scenario] = &[
             Wait(3),
         ],
     ),
-    // An entry of an earlier term is on a majority and is overwritten nevertheless.
+    // In LogCabin: Entries of an earlier leader were counted as committed too early.
+    // Here: An entry of an earlier term is on a majority and is overwritten nevertheless.
     scenario(
         "logcabin-44",
         4,
@@ -77,7 +82,10 @@ pub(super) const ALL: &[Scenario] = &[
             Start(1),
         ],
     ),
-    // A follower has lost entries that it had acknowledged, and its leader continues after them.
+    // In TiKV: A follower that had lost confirmed entries crashed at the next message of its
+    // leader.
+    // Here: A follower has lost entries that it had acknowledged, and its leader continues after
+    // them.
     scenario(
         "tikv-994",
         1,
@@ -90,7 +98,8 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
-    // The same after a disk acknowledged writes that it never did.
+    // In TiKV: A follower crashed as in `tikv-994` after the disk had lost a write.
+    // Here: The same after a disk acknowledged writes that it never did.
     scenario(
         "tikv-7353",
         1,
@@ -103,7 +112,8 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
-    // The same, and the follower starts an election before it hears from another replica.
+    // In TiKV: A follower crashed as in `tikv-994` after it had asked for votes.
+    // Here: The same, and the follower starts an election before it hears from another replica.
     scenario(
         "tikv-10078",
         1,
@@ -119,6 +129,7 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
-    // Responses arrive out of order.
+    // In raft-rs: Responses out of order made a leader send entries that the follower already had.
+    // Here: Responses arrive out of order.
     scenario("raft-rs-557", 1, &[Reorder, Wait(30)]),
 ];

@@ -8,6 +8,7 @@ use crate::scenario::Step::{
 };
 
 pub(super) const ALL: &[Scenario] = &[
+    // In Redpanda: A client that had lost its leader sent a record again, and it was stored twice.
     scenario(
         "redpanda-3039",
         6,
@@ -24,7 +25,8 @@ pub(super) const ALL: &[Scenario] = &[
             Start(3),
         ],
     ),
-    // Each leader loses its leadership during a write.
+    // In Redpanda: A leader that lost its role confirmed records that its successor erased.
+    // Here: Each leader loses its leadership during a write.
     scenario(
         "redpanda-3003",
         5,
@@ -43,7 +45,8 @@ pub(super) const ALL: &[Scenario] = &[
             Wait(1),
         ],
     ),
-    // A refused record must never become readable.
+    // In Redpanda: Readers received records that were later rolled back.
+    // Here: A refused record must never become readable.
     scenario(
         "redpanda-3036",
         5,
@@ -58,14 +61,17 @@ pub(super) const ALL: &[Scenario] = &[
             Empty(3),
         ],
     ),
-    // Resent records were in segments that retention has removed.
+    // In Redpanda: The duplicate check read segments that retention had removed; its error made
+    // clients store records twice.
+    // Here: Resent records were in segments that retention has removed.
     scenario(
         "redpanda-5355",
         6,
         &[Wait(8), KillClient, Kill(1), Wait(2), Start(1)],
     )
     .with(retain_little),
-    // Leaders with entries that no majority has are killed.
+    // In Redpanda: A confirmed record was lost when leaders changed before it was replicated.
+    // Here: Leaders with entries that no majority has are killed.
     scenario(
         "redpanda-6018",
         4,
@@ -85,6 +91,7 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(ack_by_leader),
+    // In Redpanda: Consumers read records that no majority had; the next leader did not have them.
     scenario(
         "redpanda-14794",
         4,
@@ -104,7 +111,9 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(ack_by_leader),
-    // A replica that started from a snapshot restarts, and knows its term only from that snapshot.
+    // In Redpanda: A replica that had only a snapshot started in an older term than the snapshot's.
+    // Here: A replica that started from a snapshot restarts, and knows its term only from that
+    // snapshot.
     scenario(
         "redpanda-23835",
         2,
@@ -121,7 +130,8 @@ pub(super) const ALL: &[Scenario] = &[
         ],
     )
     .with(retain_little),
-    // After a power cut, terms without records must still count.
+    // In Redpanda: After a restart a node had forgotten its current term.
+    // Here: After a power cut, terms without records must still count.
     scenario(
         "redpanda-17260",
         4,

@@ -5,6 +5,7 @@ use crate::scenario::Scenario;
 use crate::scenario::Step::{Cut, Heal, Kill, LoseDisk, Refused, Served, Stall, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
+    // In TigerBeetle: A replica that was cut off in one direction kept starting elections.
     scenario(
         "tigerbeetle-one-way",
         1,
@@ -19,17 +20,21 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
+    // In TigerBeetle: A replica that had fallen behind restarted its recovery again and again and
+    // never finished.
     scenario(
         "tigerbeetle-lag",
         1,
         &[Wait(2), Kill(3), Wait(40), Start(3), Served],
     ),
-    // The restored replica counts for the majority, so another broker may fail.
+    // In TigerBeetle: There was no safe way to replace a lost disk.
+    // Here: The restored replica counts for the majority, so another broker may fail.
     scenario(
         "tigerbeetle-disk-gone",
         1,
         &[Wait(10), LoseDisk(3), Wait(40), Kill(1), Served, Start(1)],
     ),
+    // In TigerBeetle: Clients retried a request forever, and no application got an error.
     scenario(
         "tigerbeetle-retry",
         1,
@@ -43,6 +48,7 @@ pub(super) const ALL: &[Scenario] = &[
             Served,
         ],
     ),
+    // In TigerBeetle: One failed node delayed all requests, by up to 100 seconds.
     scenario(
         "tigerbeetle-one-slow",
         1,

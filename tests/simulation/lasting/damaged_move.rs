@@ -46,6 +46,8 @@ enum Harm {
     },
 }
 
+/// The new replica of a move is found damaged, before or after it begins to vote. The move ends,
+/// and the partition is served.
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "damaged-moves",
     times: 1,

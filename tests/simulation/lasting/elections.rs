@@ -32,6 +32,8 @@ const OUTAGE: [Step; 9] = [
     Step::Heal,
 ];
 
+/// A partition regains its majority after a minute, just after 600 others have lost theirs. It
+/// takes a record within 15 s.
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "hopeless-elections",
     times: 1,

@@ -36,6 +36,9 @@
 //! Beside applications, all that they send counts as records for a follower, so the
 //! limits of its link are less exact there. Then the fault ends, and the checks of every history
 //! follow.
+//!
+//! `--seeds` runs these histories in place of every fourth one from seed 11 on, unless you add
+//! `--ordinary`.
 
 mod catch_up;
 pub(crate) mod correlated;

@@ -1,8 +1,11 @@
 //! A month of a real queue, on default settings: on `ordinary` days retries run when they are due,
 //! and at its end bad jobs harm only themselves.
 //!
-//! That end begins with the pile of failing jobs that the month has left. Beside a steady load come jobs
-//! that kill their workers, a backlog in one partition, a restart of each broker, and an outage.
+//! That end begins with the pile of failing jobs that the month has left. Beside a steady load come
+//! jobs that kill their workers, a backlog in one partition, a restart of each broker, and an
+//! outage.
+//!
+//! Each case prints its figures beside their limits. CI runs seed 0, and `--seeds` runs others.
 
 mod jobs;
 mod ordinary;

@@ -1,5 +1,9 @@
 //! The ordinary days of the month: a backlog without any bad job, in which every retry has to start
 //! with the next free handler.
+//!
+//! The cases have 1 % and 10 % of passing failures, waits for a rate limit, and a long job that two
+//! deploys kill. A retry may start at most a second after a handler is free, for each kind of
+//! worker, with one leader and with three.
 
 use std::time::Duration;
 

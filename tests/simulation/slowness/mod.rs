@@ -7,6 +7,9 @@
 //! Two further rows have rules of their own: `ordinary` and `causes`.
 //!
 //! The row of HTTP clients is in `gateway/tests/gateway/slow_clients.rs`.
+//!
+//! `--slow all` runs every cell, and `--slow readers-many` runs one. The rows are disks, the disk
+//! of the metadata leader, links between brokers, partitions, readers and uploads.
 
 mod causes;
 mod cells;

@@ -1,4 +1,6 @@
 //! The row of ordinary situations, which no protection against overload may make worse.
+//!
+//! Its cells are scripts beside busy readers, and calls and jobs during outages.
 
 use std::future::pending;
 use std::time::Duration;

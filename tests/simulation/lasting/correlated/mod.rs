@@ -9,6 +9,10 @@
 //! * A3: When the fault ends, health returns within [`HEALED`] without a restart, a move completes,
 //!   and all records are read. A deleted segment ends as a fault when retention passes it. While a
 //!   fault stays, a partition that takes no writes or lacks a replica has an alarm.
+//!
+//! Shared storage, or a script that runs on every host, causes such faults, and a repair that
+//! relies on the other replicas can then do harm. The cluster has four brokers. Seeds 0 to 20 are
+//! the kinds in their simplest form, and later seeds vary them.
 
 mod clients;
 mod files;
