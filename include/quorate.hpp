@@ -5,6 +5,18 @@
 // `try_send`, `poll` and `next` do not throw: their result shows it. Objects may be static or
 // thread_local. The destructors of clients, producers and groups wait at most 5 s for the brokers.
 // They warn of a loss on standard error; `close_checked` waits longer, and throws.
+//
+// What a value owns:
+// - A `message` owns a copy of each std::string, C string and message_id, so it can be made from
+//   temporaries. A temporary std::string is moved. A message only borrows a std::string_view, and a
+//   named array that is given to `id`: their bytes must live until the message is sent.
+// - A `config` owns a copy of each option.
+// - A `record` shares its batch's memory and handle, so it may outlive the batch. To acknowledge or
+//   reject it, you need the `group_batch`.
+// - The result of `payload()`, `key()`, `header()` or `get()` owns nothing. It is valid while its
+//   record or message lives.
+//
+// The introduction of quorate.h gives the rules for timeouts, threads, exit, signals and forks.
 
 #ifndef QUORATE_HPP
 #define QUORATE_HPP
@@ -31,9 +43,9 @@ namespace quorate {
 
 using milliseconds = std::chrono::milliseconds;
 
-// A timeout without a limit. So is -1 ms, as in C, except in `next` and `poll`. Any other negative
-// timeout has expired, like the time until a past deadline. That time can happen to be -1 ms, so
-// pass a computed timeout as `std::max(left, 0ms)`.
+// A timeout without a limit; the client's own timeouts still apply. So is -1 ms, as in C, except in
+// `next` and `poll`. Any other negative timeout has expired, like the time until a past deadline.
+// That time can happen to be -1 ms, so pass a computed timeout as `std::max(left, 0ms)`.
 inline constexpr milliseconds for_ever = milliseconds::max();
 
 // The id of a message: a UUID in the byte order of its text.
@@ -296,8 +308,19 @@ class config {
 };
 
 // A message to publish. It owns the texts that it gets, except for a std::string_view: that costs
-// no copy, and its bytes must live until `send` or `publish` returns. A program gets one warning if
-// it sends the copy of a named, mutable buffer to the same place again.
+// no copy, and its bytes must live until `send` or `publish` returns.
+//
+// So if you make a message from `char buffer[100]`, and then fill the buffer and send the message
+// in a loop, every send carries the first bytes. Say which you mean:
+// - To send what the buffer holds at each send, pass a std::string_view, or set the value or key
+//   again before each send.
+// - To send the same bytes each time, pass a const string, such as `std::as_const(text)`, a literal
+//   or a temporary.
+//
+// The library gives one warning if you send the copy of a named, mutable buffer to the same topic
+// or spool a second time, whether or not the buffer has changed. It does not warn of a retry after
+// a failure, or of a send to another partition. It cannot notice a buffer behind a `const char *`,
+// or a send through `get()` and the C functions.
 class message {
  public:
   message() = default;
@@ -698,6 +721,7 @@ class consumer {
 
 // Records of a consumer group. Destroying it counts a failed attempt for each one without an
 // answer; if an exception destroys it, only up to the last record that the program has looked at.
+// The later ones are then given back without an attempt, as by `requeue`.
 // An answer returns false if it came too late, so that the record is delivered again.
 class group_batch : public batch {
  public:
@@ -781,6 +805,7 @@ class group {
   // The record is done when the handler returns, and parked if it throws `reject`. Another
   // std::exception is the reason of a failed attempt. Several threads may run at once; unless the
   // group is a work queue, the records of a partition are handled one after the other.
+  // An exception is logged and stored together with those nested in it, unless RTTI is off.
   template <typename Handler>
   void run(const std::atomic<bool> &stop, Handler &&handler) {
     while (!stop) {

@@ -42,6 +42,14 @@ thread_local! {
 /// call waits as usual.
 /// Does not block. Call it from any thread.
 ///
+/// The deferral belongs to the thread. In a language whose tasks move between threads, such as Go,
+/// make both calls in one C function.
+///
+/// A client sends the messages of `quorate_publish` for one topic in the order of the calls. Only a
+/// producer also keeps that order when the topic was created again or has forgotten an idle
+/// producer. `quorate_close` waits for the messages of `quorate_publish` calls that have started,
+/// also of cancelled ones, and counts them in its report.
+///
 /// Errors are returned by the deferred call, which then has done nothing:
 /// `QUORATE_E_INVALID_ARGUMENT`: another call of the queue has this `id`. `QUORATE_E_OVERLOADED`:
 /// the queue has 1,048,576 calls. `QUORATE_E_CLOSED`: the queue was freed.

@@ -283,7 +283,7 @@ pub extern "C" fn quorate_completions_finish(
 /// Cancels a call that was not finished, whether or not it is complete. Its outputs are never
 /// written, and what it has opened is closed. Afterwards `id` can be used again. An event stays for
 /// the next `quorate_next_event`. Publishing and closing go on in the background; any other change
-/// may or may not take effect.
+/// may or may not take effect. A spool whose opening was cancelled stays locked for a moment.
 /// Does not block. Call it from any thread.
 ///
 /// Errors: `QUORATE_E_INVALID_ARGUMENT`: the queue has no such call.

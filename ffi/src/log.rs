@@ -236,6 +236,12 @@ fn number(level: Level) -> i32 {
 /// `function` is NULL, the library is silent. Without any call, warnings and errors go to stderr,
 /// at most 5 of each kind in 10 s. The variable `QUORATE_LOG` names another level, or `off`.
 ///
+/// By default, the library drops a line rather than wait for a full pipe. It also writes to
+/// descriptor 2 only if that is still the file that it was when the library was loaded, or the same
+/// file as standard output: a program that closes stderr gets descriptor 2 for its next file, and a
+/// warning would damage that file. If the program redirects only stderr while it runs, set
+/// `QUORATE_LOG=warn`.
+///
 /// `function` is called from any thread, mostly from the library's. It must be quick, must not call
 /// `quorate_set_log`, and must not throw or use `longjmp`. Its texts are UTF-8 and valid until it
 /// returns.

@@ -45,6 +45,11 @@ impl Drop for OpenedSpool {
 /// `quorate_spool_close`. `config` is as for `quorate_connect`, and may have "spool.*" options.
 /// Waits for the disk. Call it from any thread.
 ///
+/// The directory stays locked until the spool is closed or the process that opened it ends, even if
+/// a forked child lives on. Until then every other attempt to open it fails, also in the same
+/// process. A daemon should detach before it opens its spool; otherwise it must open the spool
+/// again after its parent has ended.
+///
 /// Errors, with `*out` NULL: `QUORATE_E_SPOOL_LOCKED`, `QUORATE_E_SPOOL_FILES`,
 /// `QUORATE_E_SPOOL_FULL` if the disk has no room for a new spool, `QUORATE_E_INVALID_ARGUMENT` if
 /// the directory belongs to another topic.

@@ -45,9 +45,9 @@ use crate::stats::{CloseReport, LinkStats, Stats};
 /// message that fails is reported by an
 /// [`Event::DeliveryFailed`](crate::Event::DeliveryFailed) and in the log.
 ///
-/// The client runs on a background thread, which it may share with other clients. So any executor
-/// can await its calls, and heartbeats, acknowledgements and retries go on while the program
-/// blocks. [`ClientBuilder::on_current_runtime`] does without that thread.
+/// If the tokio runtime that opened a client ends while messages or acknowledgements are
+/// unconfirmed, the client logs a warning and continues to send them. A client that was opened
+/// outside a runtime warns when it is dropped. `std::process::exit` gives no warning.
 ///
 /// ```no_run
 /// # async fn start() -> quorate::Result<()> {
@@ -57,6 +57,63 @@ use crate::stats::{CloseReport, LinkStats, Stats};
 /// println!("{}/{} {:?}", receipt.topic, receipt.partition, receipt.offset);
 /// # Ok(()) }
 /// ```
+///
+/// # The background thread
+///
+/// The client runs its tasks, timers and sockets on a background thread, `quorate-client`. So any
+/// executor can await its calls, and heartbeats, acknowledgements, retries and spools go on while
+/// the program blocks. This costs two more wake-ups of a thread in each round trip.
+/// [`ClientBuilder::on_current_runtime`] does without that thread.
+///
+/// The client's thread also compresses batches and calls a `ReportSink`. The caller's task copies
+/// messages into batches and decodes records. The handlers of `run`, `process` and `for_each` run
+/// as tasks of the caller's tokio runtime.
+///
+/// The network work of one client uses at most one core. Each new client starts a new thread until
+/// the process runs one for each core. Further clients share these threads.
+///
+/// # If your program blocks
+///
+/// Your own futures wait while you block the runtime, so pass long work to `spawn_blocking`. That
+/// includes a `publish` whose message the client has not accepted yet. If such a call was opening a
+/// connection, other tasks that need the connection wait too.
+///
+/// Because the heartbeats go on, a program that hangs keeps its session in a group. Set
+/// `group.handle_timeout_ms` to take its records away.
+///
+/// Subscriptions and groups yield after they have returned records for 10 ms without waiting, so
+/// that your other tasks run. A single poll, as by `now_or_never`, can therefore be pending
+/// although records have arrived.
+///
+/// You may await a call in another executor's `block_on` inside a tokio task. Under any executor
+/// but tokio's, handlers run in the call's own future. If they use the timers or sockets of the
+/// blocked runtime, put the `block_on` inside tokio's `block_in_place`.
+///
+/// # Forks, signals and namespaces
+///
+/// * A forked child cannot use the clients of its parent: such a call never ends. The clients that
+///   the child opens start new threads.
+/// * A client's thread inherits the signal mask of the thread that started it. If you read signals
+///   from a `signalfd`, block them before you connect.
+/// * A client runs in the network namespace of the thread that opens it, so namespaces do not share
+///   threads.
+///
+/// # Logs
+///
+/// The client logs to the `tracing` subscriber that was current when the client was opened, or else
+/// to the global one. Handlers run in the caller's span.
+///
+/// A subscriber may block, for example because the program keeps standard output locked. That must
+/// not stop the heartbeats, so the client's thread passes its events, without their spans, to
+/// another thread. If 10,000 events wait there, further ones are dropped, and a warning counts
+/// them.
+///
+/// In these cases a logger is called directly, and must not block:
+///
+/// * for most events that a call logs on the caller's own thread;
+/// * by a client that was opened with [`ClientBuilder::on_current_runtime`];
+/// * if the program has no subscriber, and the feature `log` of `tracing` passes the events to that
+///   crate.
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<ClientHandle>,
@@ -525,7 +582,9 @@ impl ClientBuilder {
 
     /// Runs the client on the tokio runtime in which it connects, instead of a background thread.
     /// That saves two wake-ups of a thread in each round trip, and the client follows
-    /// `tokio::time::pause`. A client that connects in paused time always runs like this.
+    /// `tokio::time::pause`. A client always runs like this if it connects in paused time, or with
+    /// injected sockets or an injected clock, because tests must not depend on real time. The
+    /// subscriptions and groups of such a client do not yield after 10 ms.
     ///
     /// While the program blocks that runtime, the client sends nothing, not even heartbeats. When
     /// the runtime ends, the client is closed.
