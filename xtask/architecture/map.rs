@@ -65,9 +65,10 @@ fn paths_in_pages_exist() {
     let pages = [
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
-        "docs/internals/jobs.md",
-        "docs/internals/testing.md",
-        "docs/internals/replication.md",
+        "tests/README.md",
+        // Their headers list the files that a job and a batch pass through.
+        "broker/src/consumer_groups/mod.rs",
+        "broker/src/replication/mod.rs",
     ];
     let mut missing = Vec::new();
     for page in pages {

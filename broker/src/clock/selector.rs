@@ -4,6 +4,10 @@
 //! clocks that agree, so all brokers timestamp records alike even if their clocks differ by some
 //! hundred milliseconds. It follows at most at the rate [`SLEW`], and jumps only after a majority
 //! has shown another time for [`CONFIRMATION`]. The only broker of a cluster is its own majority.
+//!
+//! A starting broker opens no partition before it knows another broker's clock. Until a majority
+//! agrees, it uses the earliest time that it knows, because a log whose time starts behind catches
+//! up soon, while one that starts ahead cannot go back.
 
 use std::time::Duration;
 

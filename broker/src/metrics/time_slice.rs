@@ -4,6 +4,9 @@
 //! of two brokers, so waiting behind a fleet of clients at each would cause elections. When the
 //! tasks of clients have used up a time slice, each therefore goes to the back of the queue once.
 //! That keeps their order, and lets all other tasks run.
+//!
+//! A handshake costs far more CPU time than a request, so the other tasks run twice between two
+//! handshakes.
 
 use std::cell::RefCell;
 use std::pin::Pin;

@@ -3,6 +3,10 @@
 //!
 //! The probes write nothing, so they work on a full disk: one reads a small file past the page
 //! cache, the other flushes it.
+//!
+//! A probe runs every 4 s, so that an idle broker gives up its leaderships too. The shard also
+//! watches the writes of each replica, so that a publish fails instead of waiting when the disks of
+//! all followers hang. Neither check delays a batch.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,5 +1,9 @@
 //! Watches for the failures that stop a broker, for tasks that have panicked, and for an audit log
 //! that cannot be written.
+//!
+//! `docs/operations/automatic-actions.md` lists what ends a broker, halts a replica or removes
+//! data. A new action of that kind needs a row there, which says what happens if all brokers meet
+//! its trigger together, and has to keep the three rules at the top of that page.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -27,6 +27,16 @@
 //! position, if any position has one: what the change with the tag 24 stores. From level 9 on, if any
 //! record has waited (tag 28), the deliveries are always there, and the waits of each position
 //! follow: their number, and for each an offset, a count and the last attempt, as varints.
+//!
+//! # Size
+//!
+//! A checkpoint may have 256 MiB. The largest state, with the cursors of 1,000 groups, is an
+//! estimated 132 MB (`largest_state_fits_into_a_checkpoint`). A new table or field has to keep it
+//! within the limit.
+//!
+//! If a checkpoint is too large all the same, the replica logs an error, keeps its segments and
+//! continues (`replay_passes_a_state_that_fits_into_no_checkpoint`). Version 0.4 cannot read a
+//! checkpoint above 64 MiB, and could not have written it.
 
 use bytes::Bytes;
 use quorate_protocol::{

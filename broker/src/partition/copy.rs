@@ -4,6 +4,16 @@
 //! The metadata says that a topic is a copy and that it was promoted. Each partition then records
 //! its promotion in its own log, and accepts publishers only behind that entry. So a leader whose
 //! metadata is late cannot append copied records after published ones.
+//!
+//! - Batches keep the offsets and times of their source. Each item states the end that it follows,
+//!   and the leader compares that with its log, uncommitted entries included. A repeated item or a
+//!   second writer therefore appends nothing twice, and the copy needs no state besides its log.
+//! - A gap is an entry, the skip record, so replication and storage can still require that each
+//!   entry begins where the last one ends.
+//! - While the copy is read-only, blank, membership and control entries take the time of the entry
+//!   before them. Otherwise the blank entry of the first leader would be later than every record to
+//!   come. The entry that orders a compaction pass carries the present time in its record, so
+//!   tombstones are retained as long as in any topic.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,11 @@
 //! Lanes: the ordered streams that carry Raft messages, on the sending and the receiving side.
+//!
+//! A connection has a control stream and three lanes. Each of the two shards has a lane for its
+//! appends. The third is for votes and heartbeats, which must arrive even while appends wait.
+//! Otherwise a busy follower would start elections.
+//!
+//! QUIC's stream windows are the only back-pressure. A broker without free memory stops reading the
+//! lane, and its peer can have sent at most one stream window (`raft.window_bytes`) more.
 
 use std::sync::Arc;
 

@@ -6,6 +6,10 @@
 //! A batch passes two queues. That of the brokers with its replicas counts it until the commit,
 //! which includes the disks of the followers. That of this broker counts it only until its own
 //! flush, so a slow follower delays no partition that is on other brokers.
+//!
+//! The limit of each queue follows the time that its batches take. A queue for each partition would
+//! admit a batch of each, which is too much for one slow disk with many partitions. Acks of
+//! consumer groups and the metadata need no admission.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -4,6 +4,35 @@
 //! Blank and membership entries have different bytes in the engine than on disk: a blank entry is
 //! empty there, and a membership change is the engine's own protobuf. The sizes that the engine
 //! counts depend on this.
+//!
+//! # Why version 0.7.0 stays
+//!
+//! It is the newest release on crates.io. Later fixes exist only in the Git repository of raft-rs,
+//! and a crate with a Git dependency cannot be published. `Cargo.toml` pins the exact version,
+//! because the workarounds below depend on the engine's internal state. `deny.toml` explains the
+//! two advisories that come with it.
+//!
+//! # Workarounds
+//!
+//! - A reordered rejection may set a peer's next index at or below what the peer has confirmed.
+//!   `repair_progress` corrects the index after each response, and counts that.
+//! - Each reply to a heartbeat repeats a probe, or frees a place in a full window, as if appends
+//!   were lost. But heartbeats overtake appends, so the shard lets the engine send nothing for such
+//!   a reply while appends are unanswered.
+//! - A follower forwards proposals. The shard proposes only on leaders, and there is no peer
+//!   message for a proposal.
+//! - A campaign reads all committed, unapplied entries in one call. The store answers from memory,
+//!   with only indexes, terms and kinds.
+//! - Lost durable state causes a panic. The shard checks each message first, and catches the panic
+//!   of each call.
+//! - A sole voter elects itself during a tick, and requires that everything is durable then. Such a
+//!   replica campaigns when it is opened, and takes no tick during a write.
+//! - A membership proposal is parsed as protobuf, whose parser crafted input can overflow. The
+//!   engine receives only bytes that this process has encoded. Disk and wire use another encoding.
+//! - A joint change may be left automatically, by an entry without content. The leader proposes
+//!   that entry itself.
+//! - The engine counts uncommitted bytes, and drops proposals beyond a limit. That limit is set to
+//!   twice the shard's own, and entries that the engine reads back have the size that it counted.
 
 use protobuf::Message as _;
 use quorate_protocol::{LogIndex, PeerBody, PeerEntry, PeerMessage, ReplicaId, Term};

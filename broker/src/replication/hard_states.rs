@@ -1,4 +1,9 @@
 //! The hard states of all replicas of a shard: their terms, votes and commit indexes.
+//!
+//! The saved commit index is only a hint, and never exceeds what was durable on this disk when it
+//! was written. Hint and entries are in different files, and a hint without its entries would
+//! commit a stale tail of the log. A log with a flush interval, or in memory, cannot keep that
+//! rule, so it opens without its hint.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Monotonic append times: the clock's time, but never earlier than the previous entry's.
+//!
+//! Times in a log never go back, so one leader whose clock is a year ahead would spoil the time of
+//! all later records. The time therefore comes from the checked clock, not from the machine's.
 
 use quorate_protocol::HybridTime;
 

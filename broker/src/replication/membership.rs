@@ -1,5 +1,10 @@
 //! The membership of a Raft group and its changes, with their encoding in checkpoints and control
 //! entries.
+//!
+//! A *voter* counts for the majority, and a *learner* only follows the log. Changes are log
+//! entries, one at a time. Two or more changes together are one *joint change* (Raft's joint
+//! consensus), for which majorities of the old and of the new voters must agree. The current leader
+//! ends it with another entry.
 
 use bytes::Bytes;
 use quorate_protocol::{ControlRecord, ReplicaId};

@@ -5,6 +5,10 @@
 //!
 //! Either is only a suspicion: the scrubber reads each reported file from the device until it
 //! passes, and then withdraws the report.
+//!
+//! A read that the system refuses is repeated once, and each second while memory or descriptors are
+//! lacking. If it still fails, a replica that halts is opened again at once. A second failure
+//! within a minute counts as damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -3,6 +3,25 @@
 //! Invariants: this module returns a connection only with a verified certificate and a parsed
 //! principal, and a frame only if its length is within the maximum of its kind. There is no
 //! unencrypted mode, no early data and no session resumption.
+//!
+//! # Limits
+//!
+//! | limit | client port | peer port | beyond it |
+//! |---|---|---|---|
+//! | connections | configured | 256; 8 from one broker | refused |
+//! | handshakes from unproven addresses | 64 | 16 | a QUIC retry asks for proof |
+//! | all handshakes | 512; 256 from one address | 64; 32 from one address | refused or ignored |
+//! | streams after the hello; 1 before it | configured | 4 | not opened |
+//! | window of a stream | 4 MiB | `raft.window_bytes`; at least 4 MiB for snapshots | the sender waits |
+//! | window of a connection before the hello | 256 KiB | 1 MiB | the sender waits |
+//! | open requests | 64 | 64 | QRT-0304 |
+//!
+//! A handshake ends after 5 s of silence or 30 s in all, and has a TLS buffer of 16 KiB. Waiting
+//! ones hold 64 KiB each, and 16 MiB together. Unidirectional streams and QUIC datagrams are
+//! refused.
+//!
+//! After the hello, a client's connection window is 9.5 MiB by default, and up to 73 MiB more while
+//! it restores or mirrors many partitions. `quic` computes it.
 
 mod acceptor;
 mod admission;

@@ -2,6 +2,12 @@
 //!
 //! Append times never decrease within a partition, so the list is a merge of the partitions. A page
 //! reads the batches of its own records, and one more of each partition.
+//!
+//! The list has no index of its own: the cursor holds the parked records, and the dispatcher the
+//! others, all ordered by offset. A later page finds its start by a search for its append time. So
+//! the cost of a page depends on its length and on the numbers of partitions, members and retrying
+//! records, but not on the number of delayed records
+//! (`page_of_jobs_costs_the_same_beside_many_more`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

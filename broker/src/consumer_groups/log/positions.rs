@@ -1,4 +1,7 @@
 //! Writes the positions of consumer groups to the logs of partitions.
+//!
+//! A log entry may have 8 MiB. Changes are split at 256 KiB
+//! (`many_changes_take_several_records_in_their_order`), and a copied position has at most 6 MiB.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! The owner reads its partition by itself. It is taken to be handling the first unsettled record,
 //! and the one that it has announced. It learns of a change from its next assignment.
+//!
+//! The owner of a running record loses its assignment before the change is written, so all its late
+//! answers are refused. For other records, the leader asks the owner to give the partition back.
+//! Until the owner has done so, the leader drops a failure that would park a settled record.
 
 use std::time::Duration;
 

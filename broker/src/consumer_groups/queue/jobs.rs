@@ -1,4 +1,15 @@
 //! Retries, finishes or parks one record of a work queue, and notifies the member that holds it.
+//!
+//! An operator may retry a job at the moment at which its member acknowledges it. The notice uses
+//! frames that older clients know too, but it can be lost or can cross the answer. So each late
+//! answer has a defined result:
+//!
+//! | from the former holder | after `Finish` | after `Retry` |
+//! |---|---|---|
+//! | ack | settles the record again, without effect | finishes the record; the new holder is notified |
+//! | failure | ignored, because the record is settled | ignored, because that attempt is counted already |
+//! | job receipt | reported as lost | reported as lost, because it belongs to another delivery |
+//! | claim at the next leader | ignored | the member is notified again |
 
 use std::time::Duration;
 

@@ -2,7 +2,49 @@
 //!
 //! A due retry goes before untried jobs. From its fourth failure on, a job waits for its turn: each
 //! further failure makes all such jobs *yield*, for so long that they take at most half of the
-//! workers' time. `docs/internals/jobs.md` has the reasons.
+//! workers' time.
+//!
+//! # Why
+//!
+//! Without a limit of attempts, the jobs that can never succeed pile up, and each is due once a
+//! minute. Take one worker, for which a good job takes 0.1 s and a bad one fails after 30 s. Three
+//! bad jobs keep it busy for ever. Yet most retries are good jobs that have failed once, and each
+//! simple order fails in its own way:
+//!
+//! - If retries and new jobs take turns, the worker finishes one good job in 30 s instead of 300.
+//! - If a due retry queues behind the waiting jobs, a good job waits for the whole backlog.
+//! - If the fewest attempts always go first, old bad jobs are never tried while new ones come.
+//! - If retries share the time in classes by their attempts alone, good jobs collect attempts in an
+//!   outage, and then wait behind bad ones, together with their keys.
+//!
+//! A passing failure seldom repeats four times. After that, each failure is charged with its time.
+//! In the example, all bad jobs yield for 60 s, in which the worker finishes 600 good ones. The log
+//! stores only the numbers of attempts and of waits.
+//!
+//! # How the leader estimates the time
+//!
+//! Those 30 s are only an eighth of the time of a member that runs eight handlers. The leader knows
+//! neither how many handlers a member runs, nor which jobs it has only prefetched. It therefore
+//! charges the smaller of two estimates:
+//!
+//! - The wall time during which such retries were leased, so that overlapping ones count once.
+//! - The sum of their times, divided by the number of handlers that the leader can see. That is the
+//!   number of members that hold a job, or after a slow failure the number of jobs that have been
+//!   held for 2 s, if that is larger.
+//!
+//! The estimate tends to be too high. It is furthest off for callers of `take`, where a job is also
+//! charged for its wait behind the others of its response.
+//!
+//! # Several leaders
+//!
+//! If each of three leaders gave half of the workers' time to its own retries, no time would be
+//! left. So each takes the part of the half that corresponds to its partitions.
+//!
+//! A leader sees neither the backlogs nor the due retries of the others. So only a member that has
+//! found no other work for about 0.1 s is sent retries before their turn
+//! (`sdk/src/group/queue/occupation.rs`). And a slow member waits for all brokers, and prefers a
+//! retry (`sdk/src/group/queue/next_job.rs`). That takes 5 ms beyond the longest round trip, and at
+//! most a twentieth of its time.
 
 use std::ops::Range;
 use std::time::Duration;

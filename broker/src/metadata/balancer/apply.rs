@@ -3,6 +3,9 @@
 //! A replica that a new plan gives up may be a voter already. It is therefore appended to the
 //! partition's current replicas, and like any of those it stays open until the group's leader has
 //! reported the planned members.
+//!
+//! A step states the replicas that it expects, and pins, cordons and zones are checked again here.
+//! So a step that was planned with an old state is skipped.
 
 use std::sync::Arc;
 

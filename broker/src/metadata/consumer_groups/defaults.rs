@@ -2,6 +2,18 @@
 //!
 //! The broker that gets the request decides, and the command has the result. So an existing,
 //! restored or mirrored group never depends on these rules.
+//!
+//! # Why attempts have no limit by default
+//!
+//! Suppose that a database is down for a quarter of an hour. With a limit of 16 attempts, the group
+//! parks good records after ten minutes. Any limit does that in an outage that is long enough, and
+//! a broker cannot tell an outage from a bad record. A limit of time would also have to store each
+//! record's first failure, and released clients, which count attempts themselves, would not observe
+//! it. All of them know `retry_attempts_max = 0`.
+//!
+//! A group that is created with `dead_letter` is limited to 16 attempts, because its author wants
+//! failing records to go there. So is each group of a client before 0.7, whose program relies on
+//! that default.
 
 use quorate_protocol::{GroupSetting, GroupSettingError, GroupSettings};
 

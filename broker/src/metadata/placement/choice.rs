@@ -2,6 +2,13 @@
 //!
 //! Deterministic, because every broker runs it when it applies the command. For the same reason,
 //! the result for a command that a released version may have logged must never change.
+//!
+//! From feature level 3 on, the command carries what its proposer knows: which brokers are down,
+//! low on disk space or unfit to lead. A command without that is placed by the rule of version 0.2.
+//!
+//! The last replica of an assignment has the first election window, and so usually succeeds the
+//! preferred leader. That is why the last replicas of each preferred leader are spread over the
+//! other brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

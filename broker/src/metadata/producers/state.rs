@@ -3,6 +3,9 @@
 //! Ids are allocated in blocks of 1,024 to one principal, so that a short list of blocks is enough
 //! to find the owner of any id. From feature level 3 on, the blocks of a principal come from a
 //! range that it has to itself, and a full list drops its oldest entry. Ids are never used twice.
+//!
+//! Publishing therefore never waits for the metadata, and the list grows with the principals, not
+//! with the producers.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,4 +1,6 @@
 //! Assigns the cluster id as soon as the feature level supports one.
+//!
+//! Each broker proposes a random id, and the first in the log counts.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Until this broker has applied any metadata, it uses the brokers in the bootstrap file
 //! (`founding`).
+//!
+//! A broker's replica of group 0 has its own replica id. It starts as the broker's id and changes
+//! when the broker is replaced, so an empty disk never takes part under an id that has voted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,6 +5,10 @@
 //! group 0. If a broker that joined while this one was down becomes leader, this one would refuse
 //! its connections forever. Therefore a broker without a leader asks the members it knows for the
 //! current list.
+//!
+//! It never learns of a member from a newcomer's certificate, which a removed broker has as well.
+//! If it reaches no member that it knows, it waits, even if it and the newcomers would be a
+//! majority.
 
 use std::time::Duration;
 

@@ -4,6 +4,13 @@
 //! Invariant: it bootstraps only if every other listed broker has answered that it has no metadata
 //! and bootstraps with the same brokers. A majority is not enough, because the broker that does not
 //! answer may have the only copy of a cluster.
+//!
+//! A broker counts as new until its log of group 0 has an entry, so that the first ones to decide
+//! do not hold up the others.
+//!
+//! The *tag* of group 0 is derived from its first voters. A tag tells apart groups with the same
+//! number, and a broker drops messages with another tag. If `cluster init` is run with different
+//! `[[peers]]`, there are two clusters of one name, but neither corrupts the other.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Proposes this broker's commands to group 0, one at a time. Each is applied exactly once, even
 //! across leader changes and retries.
+//!
+//! The state therefore remembers one result per broker, and a command that its broker has abandoned
+//! can never take effect after a later one. A forwarded command may have 60,000 bytes, and a larger
+//! one is refused with QRT-0408.
 
 use std::fmt;
 use std::time::Duration;

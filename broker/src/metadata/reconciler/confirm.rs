@@ -2,6 +2,10 @@
 //!
 //! Both plans contain replicas that are open, so a leader with an old view could complete one while
 //! another leader completes the other. The group would then have a voter that its broker deletes.
+//!
+//! Two checks prevent that. Before a change of the replicas, a leader confirms with group 0 that
+//! its plan is the newest. Before it reports a cancelled move as complete, it confirms that it
+//! still leads and has applied its whole log.
 
 use std::time::Duration;
 

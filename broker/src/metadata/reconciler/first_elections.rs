@@ -4,6 +4,9 @@
 //! Without this the preferred leader would lose, because it has the last election window. It has to
 //! campaign repeatedly, because the other brokers open their replicas at different times: seconds
 //! later if a topic has many partitions.
+//!
+//! A broker opens the replicas that it should lead before its other new ones, so that even a topic
+//! of 1,000 partitions starts with its preferred leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

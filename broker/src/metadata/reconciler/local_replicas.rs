@@ -2,6 +2,9 @@
 //!
 //! A new replica is reported as created before clients can publish to it. If its directory is
 //! missing later, the broker therefore knows that records were lost.
+//!
+//! A broker creates a replica only after its own metadata has a command of its current run, because
+//! by then it knows everything that it did before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Detects that this broker was removed from its cluster. Runs separately from the reconciler's
 //! rounds, which may wait for a leader that a removed broker never finds.
+//!
+//! A removed broker is cut off before it can receive its removal, so it infers the removal from its
+//! peers refusing it. Its own refusals of them do not count. If it continued, it would mislead
+//! clients with outdated metadata.
 
 use std::time::Duration;
 

@@ -3,6 +3,28 @@
 //!
 //! A rebuild gives up what is still readable in a replica. So the device must have confirmed the
 //! damage, and the leader must have read all of its own replica: "in sync" does not mean "intact".
+//!
+//! # A damaged replica
+//!
+//! Two replicas may be damaged in different places, so each may have what the other lacks. A
+//! damaged replica therefore keeps voting until a majority of the others is in sync too. Leaders
+//! learn of the damage from its alarm, which brokers of all versions send. A broker holds one
+//! replica of a group at a time, so the group has one voter fewer until the successor has caught
+//! up.
+//!
+//! # A replica that may have lost records
+//!
+//! With a flush interval, or in memory, a replica confirms entries before they are on disk. After a
+//! power cut, it may have confirmed entry 100 and have only 90. It could then vote for a log
+//! without acknowledged records, so it is not opened. It cannot rejoin under its replica id either,
+//! because Raft never sends again what a follower has confirmed. So it is reported like a damaged
+//! replica, and a new one takes its place.
+//!
+//! That needs a leader with a complete log. If the group has only one replica, or had no leader for
+//! ten seconds while a majority of its brokers was up, no complete copy can be identified. The
+//! replica is then *released*: it starts with the records that it has, and asks for votes after all
+//! others. Its votes say that it may have lost records. If it leads, or if such a vote elected the
+//! leader, the leader appends a `DataLoss` record before anything else.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //!
 //! The checks use the current, possibly stale, view of the brokers. They guard against operator
 //! mistakes; Raft's safety does not depend on them.
+//!
+//! The guarantee comes from a second check, against the metadata, when the command is applied.
 
 use std::collections::BTreeSet;
 

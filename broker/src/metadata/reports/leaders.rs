@@ -2,6 +2,9 @@
 //!
 //! The report with the higher term wins. The table is not persisted: after a restart the reports
 //! arrive again.
+//!
+//! This needs no log entry, and corrects itself. Clients follow the same rule, so a broker that
+//! lags behind or was cut off cannot mislead them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

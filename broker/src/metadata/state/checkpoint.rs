@@ -2,6 +2,10 @@
 //!
 //! Equal states have equal bytes. Bytes that do not encode exactly one state are refused. At
 //! feature level 1 the format is version 1, so that a broker of version 0.1 can read it.
+//!
+//! A checkpoint may have 256 MiB. 200,000 moving partitions with 16 replicas, as many deleted ones
+//! and 10,000 groups take 176 MB, and the other tables less than 48 MiB
+//! (`largest_metadata_fits_into_a_checkpoint`). A new table or field has to keep that true.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! The limits of one cursor, times 1,000 cursors, would be more than a gigabyte. Whatever only
 //! improves delivery is evicted when entries are applied, from the cursor that has the most of it.
 //! Which records are open or parked is never evicted: the leader refuses to store more of them.
+//!
+//! Evicting those would lose an ack. The leader forgets deleted parked records with an ordinary
+//! change that settles them again, which every version applies alike. Replicas of version 0.4 evict
+//! nothing.
 
 use crate::partition::cursors::CURSORS_MAX;
 

@@ -5,6 +5,9 @@
 //! one could store its retry twice, or admit an epoch that was fenced. So the epoch and the next
 //! sequence stay for a week, in a few bytes. The receipts, which are far larger and only give a
 //! retry its offset, stay for an hour.
+//!
+//! All but the 32 newest producers are packed. 10,000 take about 0.1 MB once their receipts have
+//! expired, and up to about 2.5 MB if each has sent 16 batches within the last hour of the log.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};

@@ -2,6 +2,13 @@
 //!
 //! An election needs two flushes on each replica. If thousands begin together, as after the loss of
 //! a broker, most time out while they wait for the disk, and begin again.
+//!
+//! One flush covers all votes that wait. Groups that are in use go first, and groups that have lost
+//! two elections go last.
+//!
+//! Each replica asks for votes in a time window of its own, so candidates rarely compete. With the
+//! default settings and three replicas, the windows are 11 to 13, 14 to 16 and 17 to 19 ticks after
+//! the last heartbeat. Pre-votes and the quorum check are on.
 
 use std::cmp::Reverse;
 

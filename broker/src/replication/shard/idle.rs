@@ -3,6 +3,10 @@
 //! A replica takes several KiB, and a tick or a heartbeat reads much of it. So the shard keeps the
 //! few numbers that the heartbeats of idle replicas need in a compact table. Remote replicas get
 //! the same messages as without the table, until the replica [enrols](super::enrolled).
+//!
+//! A replica is idle when its log is committed, flushed and applied. Any input but a heartbeat
+//! resumes it, with its timers set as if it had taken every tick. So elections take as long as
+//! without the table, and brokers of any version work together.
 
 use quorate_protocol::{BrokerId, GroupId, PeerMessage, ReplicaId};
 

@@ -1,4 +1,7 @@
 //! Tracks the role last announced to a replica's state machine, and the end of a leadership.
+//!
+//! In a leadership transfer, the chosen voter campaigns immediately. Proposals wait meanwhile, in
+//! order. If no transfer happens within an election timeout, the old leader continues with them.
 
 use quorate_protocol::{LogIndex, ReplicaId, Term};
 

@@ -2,6 +2,8 @@
 //!
 //! A group may read as much as it appends without taking tokens, so that a learner catches up at
 //! any rate of the throttle.
+//!
+//! Reads are not throttled while a voter needs them too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -12,6 +12,9 @@
 //! | received messages (`peer_inbox.rs`) | 1 | the lanes for appends are not read |
 //!
 //! A leader's uncommitted entries are counted for their producers, and applied entries as caches.
+//!
+//! A follower whose disk falls behind drops appends, first those of the groups with many unwritten
+//! bytes, and leaders send them again. Messages without entries are always taken.
 
 use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_protocol::{LogIndex, PeerBody, PeerMessage};

@@ -7,6 +7,18 @@
 //!
 //! No entry is sent again because time has passed. A follower that owes an answer for a while gets
 //! an empty append, whose answer shows what has arrived and what was dropped.
+//!
+//! Without pacing, a broker that returns behind a slow link and lacks a gigabyte in each of 200
+//! partitions would fill the lane, and the small append for which a publisher waits would queue
+//! behind those. Pacing needs no messages of its own, so it works with followers of any version.
+//!
+//! - Small appends go first. Then come the followers of groups with uncommitted entries, and last
+//!   those for which no publisher waits. Each class receives a share, so none shuts out the next.
+//! - The entries for a held follower are read from the disk only when its turn has come.
+//! - A follower that does not even reply to heartbeats is sent no more appends.
+//! - A follower for which no publisher waits is sent only every second heartbeat while it is in the
+//!   queue with others. The heartbeats of many groups would take a part of the link that it waits
+//!   for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Publishes a replica's role and progress to its state machine and to other modules.
+//!
+//! Progress is published before tickets are resolved, so that a client with a receipt can read its
+//! record.
 
 use quorate_protocol::{Offset, ReplicaId};
 

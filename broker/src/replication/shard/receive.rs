@@ -111,6 +111,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Repairs a peer's next index, which a reordered rejection can leave at or below what the peer
     /// has confirmed.
+    ///
+    /// <https://github.com/tikv/raft-rs/issues/555> describes the delayed rejection. This function
+    /// can go once a release of the engine includes <https://github.com/tikv/raft-rs/pull/557>.
+    /// `late_rejection_does_not_undo_what_a_follower_confirmed` tests the case.
     pub(super) fn repair_progress(&mut self) {
         if !self.is_leader() {
             return;

@@ -5,6 +5,10 @@
 //! while they come in time, and shrinks while appends wait in a queue. A slow link is therefore
 //! kept full, and a small append waits behind less than a second of large ones, or two batches if
 //! these take longer.
+//!
+//! The normal latency is measured on appends that had no queue before them, so a slow disk or a
+//! long round trip does not count as a slow link. A limit that is not used falls back, because the
+//! link may have changed.
 
 /// Ticks that an append may wait in queues before the window shrinks. A quarter of a second, at the
 /// default tick.

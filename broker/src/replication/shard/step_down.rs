@@ -1,5 +1,9 @@
 //! Makes a leader step down when it cannot serve its group: if its log is damaged (it may halt
 //! afterwards), or if its disk has stalled.
+//!
+//! A leader whose disk hangs transfers the leadership if the others can elect a successor without
+//! its vote. A leader that cannot read entries or a snapshot for another replica tries each voter
+//! at most once in 100 election timeouts, so the leadership does not circle if they all fail.
 
 use quorate_protocol::{LogIndex, ReplicaId};
 

@@ -1,5 +1,12 @@
 //! Tests of the real shard, log and recovery, without a network or a clock. The seed decides each
 //! run.
+//!
+//! The simulated volume loses any subset of the blocks that are not flushed, and stops in the
+//! middle of a flush. After every step the tests check that each term has one leader, that
+//! committed entries are durable on a majority and never differ, that commit hints never exceed
+//! what is durable locally, and that a restart loses nothing that was reported durable. At the end
+//! all replicas hold the same log, byte by byte, and the same state. Acknowledged proposals are in
+//! it once, and refused ones are not.
 
 #![expect(
     clippy::cast_possible_truncation,

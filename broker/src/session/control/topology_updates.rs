@@ -1,4 +1,7 @@
 //! Decides which topics a client follows, and builds the updates about them.
+//!
+//! A connection follows the changes of at most 4,096 topic names, including deleted ones, and then
+//! those of all topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

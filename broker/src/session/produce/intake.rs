@@ -4,6 +4,10 @@
 //! are left unread would wait in QUIC's window, where nothing bounds their sum. So the stream is
 //! always read, and a frame without memory is cut: only its headers are kept. The stream then waits
 //! for memory, reserves it, and asks the producer for the batch again.
+//!
+//! A smaller window is no alternative, because it would also stop the heartbeats of the connection.
+//! Clients of every version send a batch again on request. Credit shrinks as memory gets short, so
+//! that this is rare.
 
 use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, Party, PendingPermit, Purpose};
 

@@ -2,6 +2,13 @@
 //!
 //! Of those with the lowest rank, the newest is served first. The client of an old one has probably
 //! reached another broker, or would give up during the handshake. Otherwise it repeats its attempt.
+//!
+//! A client needs several brokers. If each broker chose among the attempts at random, most clients
+//! of a starting fleet would have only some of their connections, and their retries would leave no
+//! time for the missing ones. So each attempt has a *rank*. Clients that have a connection to the
+//! cluster come first, and then those that began last, so that an operator's command does not wait
+//! for the whole fleet. A client states its rank itself, before it is authenticated. The limits for
+//! each address apply to all ranks.
 
 use std::collections::VecDeque;
 use std::time::Duration;

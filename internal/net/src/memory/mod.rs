@@ -2,10 +2,28 @@
 //!
 //! Whatever grows with traffic takes a [`MemoryPermit`] before it allocates, and keeps it for as
 //! long as the buffer. `purpose` divides the account, `pool` shares one part between clients, and
-//! `party` limits the slow ones. `docs/internals/overload.md` lists the users.
+//! `party` limits the slow ones.
 //!
 //! A task must not wait for memory of a purpose while it holds some of the same purpose that only
 //! its own progress would free.
+//!
+//! The account has two thirds of the container or the machine. The rest is for the program, the
+//! metadata, sockets, and memory that the allocator has not returned. The account counts buffers
+//! that exist, and not *credit*, the bytes that flow control allows a client to send. The test
+//! `tests/company` compares it with the real memory of the process.
+//!
+//! `docs/operations/automatic-actions.md` lists the pools, and the replicated state that the
+//! account does not bound. It does not cover these either:
+//!
+//! - quinn keeps a send buffer of ten datagrams for each connection that has once sent several at a
+//!   time. With jumbo frames that is about 100 kB, and on loopback more.
+//! - A client that violates the protocol, by sending on streams that expect nothing, can fill the
+//!   QUIC window of its connection.
+//! - A group member in the gateway may have a decompressed batch of each partition, while only one
+//!   for each broker is counted.
+//!
+//! Open files have an account of their own, in `storage/src/file/open_files.rs`. The simulator runs
+//! without that one, so its results do not depend on the machine's limit.
 
 mod party;
 mod pool;

@@ -4,6 +4,35 @@
 //! holds beyond that is *unproven*, and may stay for minutes. Unproven bytes get half of a pool.
 //! A party without any may use a further quarter, to prove itself. If it is slow instead, and
 //! others wait, its memory is *recalled*.
+//!
+//! A *party* is whatever decides when memory returns: the connection of a reader or of an HTTP
+//! client, or the stream of a producer, which depends on its link and on its partition. The broker
+//! does not know in advance which one is slow, so it reviews all of them once a second.
+//!
+//! # An example
+//!
+//! Suppose that the pool has 64 MiB. A laptop reads a backlog in pages of 1 MiB, over a link of
+//! 50 kB/s.
+//!
+//! 1. Its first page is unproven, because every party begins with a proof of only 8 KiB. The page
+//!    is granted, because a newcomer needs a chance to prove itself.
+//! 2. A fast reader would return that memory within milliseconds, and would then be granted its
+//!    next page whenever the pool has room. The laptop needs 20 s.
+//! 3. A review finds that it still holds the memory that it held at the review before, which makes
+//!    it *slow*. It loses any proof, and earns none while it is slow. It is granted a further page
+//!    only while all unproven bytes fit into 32 MiB.
+//! 4. 47 more laptops bring the unproven bytes to 48 MiB, the limit for newcomers. The fast reader
+//!    does not notice, because the last 16 MiB are only for proven bytes. But the next newcomer has
+//!    to wait.
+//! 5. A newcomer waits and the queue hardly moves, so the account recalls memory. The 32 laptops
+//!    that became slow first keep their pages, so that slow work ends too. The connections of the
+//!    other 16 are closed, because QUIC frees sent bytes only then.
+//! 6. A recalled laptop connects again. The broker recognises it by its address, so it is still
+//!    slow, and waits for room within the 32 MiB.
+//!
+//! A slow party that returns its memory in time again stays slow for as long as it was late, but at
+//! most for 20 s. A waiting request within its party's proof causes a recall as a newcomer's does.
+//! A party that has returned nothing for five minutes is recalled as soon as any request waits.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

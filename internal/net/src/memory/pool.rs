@@ -3,6 +3,8 @@
 //! Requests wait in the order of weighted fair queueing. Identities get equal bytes, and so do the
 //! waiting requests of one identity. So a small request overtakes large ones, and a large one
 //! still reaches the front.
+//!
+//! One identity must leave an eighth of the pool to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;

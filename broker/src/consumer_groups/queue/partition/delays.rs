@@ -3,6 +3,11 @@
 //! The leader reads the delivery times of records before it leases them. For each block of offsets
 //! whose unsettled records are all delayed, it persists the earliest time, so that the next leader
 //! need not read the block before then.
+//!
+//! A leader keeps the delivery times of up to 4,194,304 delayed jobs of a group in memory. A block
+//! has 4,096 offsets. A partition stores the times of at most 16,384 blocks of one group, and
+//! 262,144 blocks of all groups. A new leader reads the blocks without a stored time as soon as it
+//! takes over.
 
 use std::time::Duration;
 

@@ -6,6 +6,35 @@
 //! | detached, and waits in `failed` | the time of the lease runs | the lease expires |
 //!
 //! An answer ends the lease in both states. The running attempt is not among the failed ones.
+//!
+//! # Why
+//!
+//! A worker behind a gateway is no member: the gateway joins the group for it. If only that member
+//! held the job, a restart of the gateway would give it to a second worker while the first still
+//! runs it. So `Group::store_leases` stores a lease before the gateway sends a job with its job
+//! receipt.
+//!
+//! - For `POST take`, the member gives the record up once the lease is committed. The time runs
+//!   from then on, and its expiry is a failed attempt.
+//! - For an event stream or a WebSocket, the member keeps the record. The time runs once the member
+//!   has ended or the worker has resumed elsewhere, and its expiry is a crash of the worker.
+//!   Without `resume`, the lease of a WebSocket has no time of its own, and ends with the member.
+//!
+//! A connected worker keeps its member for three reasons. The member's session keeps the lease
+//! alive without writes. Its circuit breaker sees the worker's failures. And a crash is attributed
+//! to one record, where timed leases would charge an attempt to each job of the process.
+//!
+//! # When a gateway dies
+//!
+//! A new leader normally waits for the claim of each member, or for the end of its session. For a
+//! gateway that died with the old leader, that would stop the backlog for 10 s. But all jobs that
+//! such a member has given out are in the log, so the cursor marks it, and a new leader does not
+//! wait for it. If the member is alive and claims later, it is granted only free records and its
+//! own leases, and drops what it had prefetched. The mark is removed if one of its leases finds no
+//! room in the cursor.
+//!
+//! A leader that survives ends the member's stream as soon as it suspects that the gateway's broker
+//! is down, and frees the records without a lease. A wrong suspicion costs only a new stream.
 
 use std::sync::Arc;
 use std::time::Duration;

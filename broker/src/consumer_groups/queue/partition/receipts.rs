@@ -2,6 +2,14 @@
 //!
 //! A receipt lease has the number of its delivery in the log. For other records that a member
 //! holds, the member reports the numbers.
+//!
+//! The same member can receive the same attempt of a job twice, as after a reset, and the first job
+//! receipt must not answer the second delivery. The number is the upper half of the id in the job
+//! receipt, and the lower half identifies the member. The text thus keeps the form that released
+//! clients parse, and their answers identify the delivery too.
+//!
+//! The member chooses the number, because `into_receipt` does not wait for a broker. Members begin
+//! to number at feature level 7, because an older leader compares the whole id.
 
 use quorate_protocol::internal::MEMBER_RECORDS_MAX;
 use quorate_protocol::{

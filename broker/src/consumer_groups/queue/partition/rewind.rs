@@ -1,6 +1,10 @@
 //! A replay in key order. Running records stay with their holders, so that their keys stay taken.
 //! Those from the start of the replay on are then repeated in their turn: their acks only end the
 //! present delivery.
+//!
+//! An ordinary replay makes the members start over, and the leader would then no longer know which
+//! records are running. So this one is stored as `Rewind`, which marks in the cursor the records
+//! that have to be repeated.
 
 use quorate_protocol::{MemberId, Offset, RangeSet, offset_ranges, offset_runs};
 

@@ -2,6 +2,10 @@
 //!
 //! Usually the running record is the first unsettled one of its key, and the order alone holds back
 //! the others. After a retry, a redrive or a replay, an earlier record of the key can be free.
+//!
+//! Suppose that offset 5 of a key is parked and offset 9 is running. After a redrive, delivering 5
+//! would run two jobs of one key at once, so it waits for the answer to 9. That needs no storage,
+//! because a new leader learns the running records from claims and leases.
 
 use quorate_protocol::Offset;
 

@@ -1,4 +1,9 @@
 //! Passes requests about single records to the strategy, with what the log has at that moment.
+//!
+//! What a change has to do depends on the state of the record, which the dispatcher does not always
+//! know. So it waits up to 3 s until the state is certain: for the claims from which a new leader
+//! learns what the members hold, for a read of records that it is about to send to their holder,
+//! and in partition order for the write in flight.
 
 use std::time::Duration;
 

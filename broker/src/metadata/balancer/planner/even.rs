@@ -4,6 +4,10 @@
 //! only if the length of `gap` in the direction of `w` exceeds that of `w` by a margin. Each step
 //! then lowers the sum of the squared loads, so at constant load the steps end, and a step is
 //! undone only after the gap has changed by more than the margin.
+//!
+//! A replica has three weights: 1, its bytes, and the bytes written to it per second. Each is
+//! divided by the mean per broker. The first step needs twice the margin of those that follow it,
+//! so that the cluster does not come to rest at the threshold.
 
 use quorate_protocol::MoveReason;
 use quorate_protocol::internal::split_mix;

@@ -1,4 +1,12 @@
 //! Looks up and changes single records of a cursor.
+//!
+//! Checkpoints store the results within the layout of feature level 3:
+//!
+//! - A delayed record that was retried is a failure with 0 attempts. The delivery time of a failed
+//!   record is ignored.
+//! - A running record that was taken from a member is a receipt lease of that member without a
+//!   time.
+//! - The reason of a retrying record is an entry among the reasons of parked records.
 
 use quorate_protocol::{MemberId, Offset};
 
