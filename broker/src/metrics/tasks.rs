@@ -1,7 +1,7 @@
 //! The only way to start a task. No caller awaits one, so each states what its panic leads to.
 //!
-//! An architecture test enforces both. The panic of a background task only raises `task_failed`: an
-//! exit would stop the cluster if all brokers met the same bug.
+//! An architecture test enforces that such tasks start here. The panic of a background task only
+//! raises `task_failed`: an exit would stop the cluster if all brokers met the same bug.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

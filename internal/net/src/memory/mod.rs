@@ -24,6 +24,9 @@
 //!
 //! Open files have an account of their own, in `storage/src/file/open_files.rs`. The simulator runs
 //! without that one, so its results do not depend on the machine's limit.
+//!
+//! glibc keeps memory that it has not returned in an arena for each thread, which is why a small
+//! container runs fewer threads than its host has cores.
 
 mod party;
 mod pool;
