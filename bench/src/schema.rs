@@ -1,11 +1,18 @@
 //! The result of a run, in the fixed schema that scripts read.
+//!
+//! Fields are added, and never changed. A field that does not apply is absent or null. Latencies
+//! are in microseconds, and names end with their unit.
+//!
+//! `cargo xtask docs` turns the comments of the public structs here and in `costs.rs` into the
+//! tables of the manual, so write them for a reader of the JSON.
 
 use serde::{Deserialize, Serialize};
 
 /// Version of the schema.
 pub(crate) const SCHEMA: u32 = 1;
 
-/// The report of a run.
+/// The report of a run. Its JSON also has `costs`, which is what a message cost the brokers, and
+/// with `--ids` the field `ids`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
     /// Version of this schema.
@@ -53,13 +60,13 @@ pub struct Tool {
     /// The cargo profile that built it, such as `release` or `dev`.
     #[serde(default)]
     pub cargo_profile: String,
-    /// Its optimization level; results of level `0` are not worth publishing.
+    /// Its optimisation level; results of level `0` are not worth publishing.
     #[serde(default)]
     pub opt_level: String,
 }
 
 impl Tool {
-    /// Whether its results may be published. Reports without an optimization level have only
+    /// Whether its results may be published. Reports without an optimisation level have only
     /// `profile`.
     #[must_use]
     pub fn is_optimized(&self) -> bool {
@@ -276,7 +283,7 @@ pub struct Lookups {
     pub plain_ack_latency_us: Option<Latency>,
 }
 
-/// What message ids cost.
+/// What message ids cost, with `--ids`.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct IdCosts {
@@ -327,8 +334,8 @@ pub struct FollowerRecovery {
     pub ack_latency_before_us: Option<Latency>,
 }
 
-/// What two identities cost each other. The other results are those of the modest publisher beside
-/// the heavy one.
+/// What two identities cost each other. The other results are those of the light ("modest")
+/// publisher while the heavy one runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Interference {
     /// The modest publisher's median beside the heavy identity, divided by that on the idle
@@ -507,38 +514,4 @@ pub struct Comparison {
     pub change_percent: f64,
     /// Whether this run is `better`, `same` or `worse`.
     pub verdict: MetricChange,
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn every_report_field_is_documented() {
-        let docs = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/bench-report.md"
-        );
-        let docs = std::fs::read_to_string(docs).unwrap();
-        let (mut meaning, mut fields) = (Vec::new(), 0);
-        let source = concat!(include_str!("schema.rs"), include_str!("costs.rs"));
-        for line in source.lines().map(str::trim) {
-            let field = line
-                .strip_prefix("pub ")
-                .and_then(|line| line.split_once(": "));
-            if let Some(comment) = line.strip_prefix("/// ") {
-                meaning.push(comment);
-            } else if let Some((name, _)) = field {
-                let meaning = meaning.join(" ");
-                let row = format!("| `{name}` | {} |", meaning.trim_end_matches('.'));
-                assert!(
-                    docs.contains(&row),
-                    "docs/reference/bench-report.md lacks: {row}"
-                );
-                fields += 1;
-            }
-            if !line.starts_with("///") && !line.starts_with("#[") {
-                meaning.clear();
-            }
-        }
-        assert!(fields > 100, "{fields}");
-    }
 }

@@ -1,6 +1,8 @@
-//! Links in pages lead to files and headings that exist.
+//! Links in pages lead to files and headings that exist, and examples agree with their sources.
 
 use std::path::Path;
+
+use serde_json::{Map, Value};
 
 use crate::source;
 
@@ -105,4 +107,41 @@ fn quoted_code_is_in_its_file() {
         }
     }
     assert!(quotes > 0, "no page marks a quotation");
+}
+
+/// An example after `<!-- Schema: NAME -->` has all required fields of that schema and no unknown
+/// ones, and the last column of a table with the title "schema" has only schemas that exist.
+#[test]
+fn json_of_commands_agrees_with_the_openapi_document() {
+    let read = |path| std::fs::read_to_string(source::workspace().join(path)).expect(path);
+    let page = read("docs/reference/json-output.md");
+    let document: Value = serde_json::from_str(&read("gateway/openapi.json")).unwrap();
+    let schemas = &document["components"]["schemas"];
+
+    let tables = page.split(" schema |\n|---|---|---|\n").skip(1);
+    let rows = tables.flat_map(|rest| rest.lines().take_while(|line| line.starts_with('|')));
+    let names: Vec<_> = rows
+        .filter_map(|row| row.strip_suffix("` |")?.rsplit('`').next())
+        .collect();
+    assert!(!names.is_empty(), "no table has a schema");
+    for name in names {
+        assert!(schemas[name].is_object(), "there is no schema {name}");
+    }
+
+    let examples: Vec<_> = page.split("\n<!-- Schema: ").skip(1).collect();
+    assert!(!examples.is_empty(), "no example is marked");
+    for marked in examples {
+        let (name, rest) = marked.split_once(" -->\n```json").expect("a JSON block");
+        let (example, _) = rest.split_once("```").expect("the end of the block");
+        let example: Map<String, Value> = serde_json::from_str(example).expect(name);
+
+        for field in example.keys() {
+            let known = schemas[name]["properties"].get(field);
+            assert!(known.is_some(), "{name} has no field {field}");
+        }
+        for field in schemas[name]["required"].as_array().expect(name) {
+            let field = field.as_str().expect("a name");
+            assert!(example.contains_key(field), "{name} needs {field}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ use crate::{api, task};
 pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
     Task {
         name: "protocol",
-        about: "the tables in docs/reference/protocol.md",
+        about: "the tables in protocol/PROTOCOL.md and docs/reference/error-codes.md",
         action: || test("--test protocol protocol_page_is_fresh"),
     },
     Task {
@@ -68,11 +68,6 @@ pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
             let runner = task::root().join("tests/conformance/run");
             task::run(task::command(runner, "--check").env(VARIABLE, "1"))
         },
-    },
-    Task {
-        name: "commands",
-        about: "docs/reference/commands.md",
-        action: || test("--bin quorate command_reference_is_fresh"),
     },
 ];
 

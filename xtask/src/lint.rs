@@ -44,7 +44,7 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "site",
-        about: "mdBook and lychee: the links and anchors of the manual's site",
+        about: "mdBook and lychee: the links and anchors of the manual's site, without the commands' help",
         action: || {
             let mut tools = site::TOOLS.into_iter().chain(["lychee"]);
             let missing = tools.find(|tool| !task::is_installed(tool));

@@ -16,6 +16,7 @@ mod generate;
 mod lint;
 mod package;
 mod platforms;
+mod report_fields;
 mod site;
 mod slow_tests;
 mod task;
@@ -29,7 +30,7 @@ fn help() -> String {
     format!(
         "\
 cargo xtask docs
-  Builds the manual as a site in target/site.
+  Builds the manual as a site in target/site. Compiles `quorate`, to add the help of every command.
 
 cargo xtask generate [NAME...]
   Rewrites generated files. Without a name, all of these:

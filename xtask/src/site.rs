@@ -3,18 +3,23 @@
 //! mdBook gets a copy of the pages in the layout of the repository, so that their relative links
 //! hold. The sidebar comes from the index. A source file or directory that a page links to becomes
 //! a page too, because a browser would download most of them instead of showing them.
+//!
+//! Two pages end with a reference that the repository does not keep, because it would repeat the
+//! source: the help of every command, and the fields of a benchmark report.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::task;
 use crate::task::Result;
+use crate::{report_fields, task};
 
 /// The programs that build the site.
 pub(crate) const TOOLS: [&str; 2] = ["mdbook", "mdbook-mermaid"];
 /// The list of all pages.
 const INDEX: &str = "docs/README.md";
+const COMMANDS: &str = "docs/reference/commands.md";
+const BENCH_REPORT: &str = "docs/reference/bench-report.md";
 const IMAGES: [&str; 3] = [".png", ".svg", ".webp"];
 
 /// Builds the site, and returns its directory.
@@ -26,12 +31,23 @@ pub(crate) fn build() -> Result<PathBuf> {
         )
         .into());
     }
+
+    let arguments = "run --locked --bin quorate -- manual";
+    build_with(&task::output(&mut task::command("cargo", arguments))?)
+}
+
+/// Builds the site with this text at the end of the page on commands.
+fn build_with(command_help: &str) -> Result<PathBuf> {
     let book = task::target_dir().join("site-source");
     if book.exists() {
         fs::remove_dir_all(&book)?;
     }
+
     let pages = book.join("src");
     let reached = copy_linked(task::root(), &pages)?;
+    append(&pages.join(COMMANDS), command_help)?;
+    append(&pages.join(BENCH_REPORT), &report_fields::markdown()?)?;
+
     let index = fs::read_to_string(task::root().join(INDEX))?;
     write(
         &pages.join("SUMMARY.md"),
@@ -70,9 +86,12 @@ pub(crate) fn build() -> Result<PathBuf> {
 }
 
 /// Builds the site, and checks the links and anchors of its HTML. Other sites are not asked.
+///
+/// The help of the commands is left out, because it would take a further build of `quorate`. No
+/// page can link into it: such a link would be broken in the repository.
 pub(crate) fn check() -> Result {
     let arguments = "--offline --include-fragments --no-ignore --hidden --no-progress";
-    task::run(task::command("lychee", arguments).arg(build()?))
+    task::run(task::command("lychee", arguments).arg(build_with("")?))
 }
 
 /// Whether the search covers this file. Source code would hide the pages that explain it.
@@ -83,6 +102,11 @@ fn is_searched(path: &str) -> bool {
 fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result {
     fs::create_dir_all(path.parent().ok_or("a file has a directory")?)?;
     Ok(fs::write(path, contents)?)
+}
+
+fn append(page: &Path, text: &str) -> Result {
+    let start = fs::read_to_string(page).map_err(|error| format!("{}: {error}", page.display()))?;
+    write(page, start + text)
 }
 
 /// Copies everything that links lead to from the README and the index. Returns the paths that have

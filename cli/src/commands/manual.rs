@@ -9,17 +9,6 @@ use crate::commands::completions::visible;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
-const INTRODUCTION: &str = "# Commands
-
-<!-- Generated: cargo xtask generate commands -->
-
-Every command and option of `quorate`. `quorate COMMAND --help` prints the same, and the Debian package has it as man pages, such
-as `man quorate-topic-create`. [Exit codes](../operations/monitoring/README.md#exit-codes) are the same for all commands.
-
-Of the options under `quorate`, every command takes `--json`, `--quiet`, `--verbose` and `--set`, and commands that connect to a cluster
-take the others. They may stand before or after the command, and are not repeated below.
-";
-
 /// Arguments of `manual`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -45,9 +34,10 @@ pub(crate) fn run(
     Ok(Exit::Done)
 }
 
+/// The sections that `cargo xtask docs` appends to `docs/reference/commands.md` for the site.
 fn markdown(command: &Command) -> String {
     let root = visible(command);
-    let mut text = INTRODUCTION.to_owned();
+    let mut text = String::new();
     add_section(&mut text, &root, "quorate", &[]);
     text
 }
@@ -114,17 +104,24 @@ mod tests {
     use super::*;
     use crate::command_line;
 
-    #[cfg(feature = "tools")]
-    #[test]
-    fn command_reference_is_fresh() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
-        if std::env::var_os("QUORATE_GENERATE").is_some() {
-            std::fs::write(page, markdown(&command_line::command())).unwrap();
+    fn assert_described(command: &Command, path: &str, text: &str) {
+        let about = command.get_about().map(ToString::to_string);
+        let about = about.unwrap_or_default();
+        assert!(!about.is_empty(), "`{path}` has no description");
+
+        let section = format!("## {path}\n\n{about}.\n\n```\n{path}");
+        assert!(text.contains(&section), "`{path}` has no section");
+
+        for inner in command.get_subcommands() {
+            assert_described(inner, &format!("{path} {}", inner.get_name()), text);
         }
-        assert!(
-            std::fs::read_to_string(page).unwrap() == markdown(&command_line::command()),
-            "docs/reference/commands.md is stale: run cargo xtask generate commands"
-        );
+    }
+
+    #[test]
+    fn every_command_has_a_section_with_its_description_and_usage() {
+        let command = command_line::command();
+
+        assert_described(&visible(&command), "quorate", &markdown(&command));
     }
 
     #[test]
