@@ -16,8 +16,8 @@ pub struct Costs {
     pub datagrams_per_message: Option<f64>,
     /// Bytes written to the device of the brokers' data, per acked payload byte and replica.
     pub disk_bytes_per_byte: Option<f64>,
-    /// CPU time of all threads of all brokers per acked message; null if a broker runs on another
-    /// machine.
+    /// CPU time of the brokers per acked message, summed over the threads that exist at the end of
+    /// the measured time; null if a broker runs on another machine.
     pub cpu_us_per_message: Option<f64>,
     /// CPU time of the busiest thread of any broker per acked message; null in the same case.
     pub busiest_thread_us_per_message: Option<f64>,

@@ -6,6 +6,30 @@
 //! `quorate::Client`, so any broker answers for any partition. It acts on behalf of the caller, and
 //! the brokers authorize that caller. Identities, permissions and the broker's health come from its
 //! [`Host`].
+//!
+//! # Memory
+//!
+//! A request body above 16 KiB takes all its memory at once, so that bodies which have arrived in
+//! part never wait for each other. The permit stays with the messages until their outcome. A body
+//! that has arrived and needs more memory is granted it even if its sender is slow, because the
+//! sender does not decide when that memory returns.
+//!
+//! A page of records reserves an eighth of what is free in `http_pages`, so pages become shorter
+//! before a reader has to wait. Pages are encoded and sent in pieces, and take turns at that, so a
+//! large page delays other requests by only one piece. Subscribers that read history share half of
+//! `http_pages`, in turns of 0.5 s.
+//!
+//! Subscriptions and group members take a permit of `connections` when the header of a page arrives
+//! from a broker, and the permit stays with the page's bytes. A principal is granted no further
+//! page while its pages take more memory than the pool still has free. If 100 MiB are free, one
+//! principal can thus fill about 50 MiB, and a second one about 25 MiB. The shared subscriptions
+//! (*feeds*) and the readers of history count as one principal. All pages together leave a
+//! sixteenth of the pool to new connections.
+//!
+//! If a page is refused a permit, a subscription drops its stream, and reads the page again after a
+//! backoff. An ordered subscription fails, because it needs a page of every partition. A member of
+//! a work queue leaves its group. While there are such refusals, the gateway closes the connections
+//! that have read nothing for 3 s.
 
 #![forbid(unsafe_code)]
 

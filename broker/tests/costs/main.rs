@@ -4,6 +4,9 @@
 //! The costs are counts: the bytes that the process allocates, which show a copy, and the items
 //! that the broker visits or wakes, which show a walk. The allocator counts for all threads, so
 //! the tests of this binary run one at a time.
+//!
+//! Each operation runs beside 12 and 120 tenants. Another test creates, uses and deletes everything
+//! 200 times, and checks that the heap, tasks, descriptors, metrics and disk space do not grow.
 #![expect(
     clippy::unwrap_used,
     reason = "a failing test should stop where it fails"

@@ -1,4 +1,9 @@
 //! The names and bytes of the files of a backup; `copy/FORMAT.md` describes them.
+//!
+//! A point of a backup may have 128 MiB. Beyond that, the reasons of parked records are left out
+//! first, and then the round fails with the cause (`large_point_loses_its_reasons_first`). A
+//! group's position in a copy may have 200,000 ranges. Beyond that, it ends early, and the round is
+//! incomplete (`position_that_no_copy_can_carry_is_named`).
 
 pub(crate) mod data_file;
 pub(crate) mod document;

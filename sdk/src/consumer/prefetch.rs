@@ -11,6 +11,9 @@
 //! * A *blocked* partition has records that the application cannot take yet. It is left out of the
 //!   sum, because its turn may last until other partitions are read. It gets credit only up to an
 //!   equal part of the prefetch.
+//!
+//! For a partition that waits for its turn, the client applies `when_slow` itself, and the broker's
+//! metrics do not count that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! Follows a partition's leader: decides when to retry, and when to ask other brokers for the
 //! leader.
+//!
+//! When a leader's answer is late, the client asks a second broker who leads. While a fleet starts,
+//! these requests would take the time that the handshakes need. So the client scales its wait with
+//! the round trip that it measures, and does not ask while the leader refuses its attempts to
+//! connect as busy.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Carries the datagrams of one QUIC connection through a TLS stream: what the client and the
 //! gateway's relay share. `internal/net/TUNNEL.md` specifies the protocol.
+//!
+//! A tunnel is closed if its handshake and request take 5 s, after 32 Initial packets, or when its
+//! client sends or reads nothing for 60 s. Its queue holds 256 KiB, and all its buffers less than
+//! 1 MiB. The headers of a proxy's answer may have 16 KiB. Tunnels leave a tenth of a broker's
+//! limits to the gateway's HTTP requests.
 
 mod queue;
 mod wire;
