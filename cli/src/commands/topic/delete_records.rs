@@ -2,6 +2,7 @@
 
 use quorate::{Client, DeletedRecords, Start};
 use quorate_json::RecordDeletionView;
+use quorate_protocol::quantity::counted;
 
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::topic::options::ChangeOptions;
@@ -74,7 +75,8 @@ async fn ask_and_delete(
     } else {
         "deleted"
     };
-    output.note(format_args!("{} records {what}", count(&deleted)));
+    let records = counted(count(&deleted), "record");
+    output.note(format_args!("{records} {what}"));
     output.warn_of_deletions(&effects);
     Ok(Exit::Done)
 }
