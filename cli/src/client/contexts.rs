@@ -100,7 +100,8 @@ impl Contexts {
             let file = self.known.file().display();
             let message = format!("context `{name}` already exists in {file}");
             return Err(Failure::usage(message).with_help(format!(
-                "choose another name, or first: quorate ctx rm {name}"
+                "choose another name, which `join` takes as --context NAME; \
+                 or, if you no longer need that context: quorate ctx rm {name}"
             )));
         }
         let mut context = Table::new();
