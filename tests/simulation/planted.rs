@@ -297,13 +297,13 @@ const CORE: &[Planted] = &[
         name: "resent-under-new-numbers",
         file: WINDOW,
         right: "        let batch = self.batches.get_mut(self.cursor)?;
-        batch.maybe_applied = true;",
+        if batch.doubt == Doubt::None {",
         wrong: "        if PLANTED && self.cursor == 0 {
             let producer = ProducerGranted { epoch: ProducerEpoch::new(self.producer.epoch.get() + 1), ..self.producer };
             self.renew(producer).ok()?;
         }
         let batch = self.batches.get_mut(self.cursor)?;
-        batch.maybe_applied = true;",
+        if batch.doubt == Doubt::None {",
     },
     // The client reports an unknown outcome as not applied.
     Planted {

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use crate::error::Result;
-use crate::group::owned::{BatchWait, Taking};
+use crate::group::owned::{BatchWait, NextDelivery, Taking};
 use crate::group::record::ImplicitAck;
 use crate::group::{Group, GroupRecord};
 
@@ -71,15 +71,19 @@ impl Group {
         wait: BatchWait,
     ) -> Poll<Option<Result<Vec<GroupRecord>>>> {
         let first = match self.take_record(taking) {
-            Ok(Some(Ok(first))) => first,
-            Ok(Some(Err(error))) => return Poll::Ready(Some(Err(error))),
-            Ok(None) => return Poll::Ready(None),
-            Err(_) if wait == BatchWait::Never => return Poll::Ready(Some(Ok(Vec::new()))),
-            Err(_) if wait == BatchWait::ForBrokers && !self.assigned.is_confirming() => {
+            NextDelivery::Item(Ok(first)) => first,
+            NextDelivery::Item(Err(error)) => return Poll::Ready(Some(Err(error))),
+            NextDelivery::Ended => return Poll::Ready(None),
+            NextDelivery::Wait(_) if wait == BatchWait::Never => {
+                return Poll::Ready(Some(Ok(Vec::new())));
+            }
+            NextDelivery::Wait(_)
+                if wait == BatchWait::ForBrokers && !self.assigned.is_confirming() =>
+            {
                 self.assigned.end_batch(0);
                 return Poll::Ready(Some(Ok(Vec::new())));
             }
-            Err(wake) => {
+            NextDelivery::Wait(wake) => {
                 self.wake_at(cx, wake);
                 return Poll::Pending;
             }
@@ -88,15 +92,15 @@ impl Group {
         let mut records = vec![first];
         while records.len() < max && bytes < bytes_max {
             match self.take_record(taking) {
-                Ok(Some(Ok(record))) => {
+                NextDelivery::Item(Ok(record)) => {
                     bytes += size(&record);
                     records.push(record);
                 }
-                Ok(Some(Err(error))) => {
+                NextDelivery::Item(Err(error)) => {
                     self.deferred_error = Some(error);
                     break;
                 }
-                Ok(None) | Err(_) => break,
+                NextDelivery::Ended | NextDelivery::Wait(_) => break,
             }
         }
         if taking != Taking::Single {
@@ -114,7 +118,9 @@ impl Group {
         } else {
             Taking::Single
         };
-        let item = self.take_record(taking).ok()??;
+        let NextDelivery::Item(item) = self.take_record(taking) else {
+            return None;
+        };
         item.map_err(|error| self.deferred_error = Some(error)).ok()
     }
 

@@ -201,14 +201,15 @@ impl Group {
         ready!(self.slice.poll_proceed(cx));
         self.assigned.signals.register(cx.waker());
         self.ack_earlier(taking, implicit_ack);
-        self.take_record(taking).map_or_else(
-            |wake| {
+        match self.take_record(taking) {
+            NextDelivery::Item(item) => Poll::Ready(Some(item)),
+            NextDelivery::Ended => Poll::Ready(None),
+            NextDelivery::Wait(wake) => {
                 self.assigned.note_empty_poll(taking);
                 self.wake_at(cx, wake);
                 Poll::Pending
-            },
-            Poll::Ready,
-        )
+            }
+        }
     }
 
     /// Applies `group.commit = on_next`. The waker must be registered, because another thread may
@@ -231,12 +232,9 @@ impl Group {
     }
 
     /// The next item, or the time at which there may be one without a signal.
-    fn take_record(
-        &mut self,
-        taking: Taking,
-    ) -> Result<Option<Result<GroupRecord>>, Option<Duration>> {
+    fn take_record(&mut self, taking: Taking) -> NextDelivery<GroupRecord> {
         if let Some(error) = self.deferred_error.take() {
-            return Ok(Some(Err(error)));
+            return NextDelivery::Item(Err(error));
         }
         let implicit_ack = if self.acks_earlier(taking) {
             self.implicit_ack
@@ -245,12 +243,11 @@ impl Group {
         };
         match self.assigned.next(taking) {
             NextDelivery::Item(item) => {
-                Ok(Some(item.map(|delivered| {
-                    GroupRecord::new(&self.assigned, delivered, implicit_ack)
-                })))
+                let record = |delivered| GroupRecord::new(&self.assigned, delivered, implicit_ack);
+                NextDelivery::Item(item.map(record))
             }
-            NextDelivery::Ended => Ok(None),
-            NextDelivery::Wait(wake) => Err(wake),
+            NextDelivery::Ended => NextDelivery::Ended,
+            NextDelivery::Wait(wake) => NextDelivery::Wait(wake),
         }
     }
 

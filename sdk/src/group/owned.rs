@@ -65,12 +65,8 @@ pub enum BatchWait {
 }
 
 /// The result of polling for a record.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every step is a record, and none is stored"
-)]
-pub(super) enum NextDelivery {
-    Item(Result<Delivered>),
+pub(super) enum NextDelivery<T = Delivered> {
+    Item(Result<T>),
     /// No record is ready. Poll again at this time, if there is one.
     Wait(Option<Duration>),
     Ended,

@@ -48,8 +48,7 @@ fn send(window: &mut Window, count: u32) -> Arc<BatchState> {
         number: 0,
         condition: None,
         atomic: false,
-        maybe_applied: true,
-        maybe_applied_before: false,
+        doubt: Doubt::LastAttempt,
         settled: false,
         damaged: false,
         refused: None,
@@ -124,17 +123,13 @@ fn refusal_keeps_the_doubt_about_earlier_attempts() {
     while window.resend().is_some() {}
     send(&mut window, 1);
     window.nack(&nack(0, 0, ErrorCode::DISK_FULL), Duration::ZERO);
-    let doubts: Vec<_> = window
-        .batches
-        .iter()
-        .map(|batch| batch.maybe_applied)
-        .collect();
+    let doubts: Vec<_> = window.batches.iter().map(SentBatch::is_doubtful).collect();
     assert_eq!(doubts, [true, true, true, false]);
     while window.resend().is_some() {}
     window.nack(&nack(0, 4, ErrorCode::AMBIGUOUS_COMMIT), Duration::ZERO);
     while window.resend().is_some() {}
     window.nack(&nack(0, 0, ErrorCode::DISK_FULL), Duration::ZERO);
-    assert!(window.batches.iter().all(|batch| batch.maybe_applied));
+    assert!(window.batches.iter().all(SentBatch::is_doubtful));
 }
 
 #[test]
@@ -419,5 +414,5 @@ fn final_refusal_of_a_maybe_applied_batch_ends_the_stream() {
     let refused = nack(0, 0, ErrorCode::BATCH_TOO_LARGE);
     let effect = window.nack(&refused, Duration::ZERO);
     assert!(matches!(effect, NackEffect::End(_)));
-    assert!(window.drain().iter().all(|batch| batch.maybe_applied));
+    assert!(window.drain().iter().all(SentBatch::is_doubtful));
 }
