@@ -183,8 +183,7 @@ def current_rivals(result: Result) -> dict[str, Other]:
     return {
         name: other
         for name, other in result["others"].items()
-        if name in RIVALS
-        and tuple(map(int, version_of(other).split("."))) >= RIVALS[name].current
+        if name in RIVALS and tuple(map(int, version_of(other).split("."))) >= RIVALS[name].current
     }
 
 

@@ -309,7 +309,7 @@ const CORE: &[Planted] = &[
     Planted {
         name: "unknown-taken-for-refused",
         file: "sdk/src/producer/lane.rs",
-        right: "            let error = maybe_stored(late(\"the broker did not answer\"));",
+        right: "            let error = maybe_stored(late(\"the broker did not answer\").at(&self.destination));",
         wrong: "            let error = match PLANTED {
                 true => late(\"the broker did not answer\").with_outcome(Outcome::NotApplied),
                 false => maybe_stored(late(\"the broker did not answer\")),

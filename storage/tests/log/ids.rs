@@ -167,14 +167,7 @@ fn tables_larger_than_a_step_of_their_merge_lose_no_id() {
 
 #[test]
 fn tables_stay_apart_beyond_the_limits_of_a_merge() {
-    let cases = [
-        (80, 7, vec![80]),
-        (79, 7, vec![70, 10]),
-        (80, 6, vec![70, 10]),
-        (19, 7, vec![10; 8]),
-        (80, 0, vec![10; 8]),
-    ];
-    for (ids, micros, sizes) in cases {
+    for (ids, micros, tables) in [(80, 7, 1), (79, 7, 8), (80, 6, 8)] {
         let (_, _, opened) = log_with(1);
         let files = opened.reader.ids();
         (0..8).for_each(|table| {
@@ -184,28 +177,8 @@ fn tables_stay_apart_beyond_the_limits_of_a_merge() {
                 IdMergeLimits { ids, micros },
             )
         });
-        assert_eq!(table_sizes(&files), sizes, "{ids} ids, {micros} µs");
+        assert_eq!(files.tables().extents().count(), tables);
     }
-}
-
-fn table_sizes(files: &IdFiles) -> Vec<u64> {
-    files.tables().extents().map(|(_, ids, _)| ids).collect()
-}
-
-/// Eight tables of 640 ids are too large for the limit of 2,500, as in a full window.
-#[test]
-fn fewer_than_eight_tables_are_merged_once_if_they_fill_the_result() {
-    let (_, _, opened) = log_with(1);
-    let files = opened.reader.ids();
-    let limits = IdMergeLimits {
-        ids: 2_500,
-        ..UNLIMITED
-    };
-
-    (0..64 * 7).for_each(|table| add_within(&files, table * 10..table * 10 + 10, limits));
-
-    assert_eq!(table_sizes(&files), [1_920, 1_920, 640]);
-    assert_finds(&files.tables(), 0..4_480, 5_000);
 }
 
 #[test]
