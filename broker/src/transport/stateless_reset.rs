@@ -5,6 +5,7 @@
 //! has.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use quinn::EndpointConfig;
@@ -29,6 +30,10 @@ pub(crate) fn configure(config: &mut EndpointConfig, plane: Plane, private_key: 
     let [resets, connection_ids] = labels(plane);
     let reset = derive(private_key, resets);
     config.reset_key(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, reset.as_ref())));
+    // By default quinn resets 50 connections a second, and the other clients wait for a timeout. A
+    // reset is smaller than the packet that it answers, so it amplifies no traffic.
+    config.min_reset_interval(Duration::ZERO);
+
     let ids = derive(private_key, connection_ids);
     let key = ids
         .as_ref()

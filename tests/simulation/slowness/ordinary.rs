@@ -17,8 +17,12 @@ const CLIENTS: u32 = 20;
 
 pub(super) const CELLS: [NamedCell; 4] = [
     ("ordinary-scripts", scripts_beside_readers),
-    ("ordinary-blip", || calls_after_an_outage(5 * SECOND)),
-    ("ordinary-outage", || calls_after_an_outage(60 * SECOND)),
+    ("ordinary-blip", || {
+        calls_after_an_outage(5 * SECOND, SECOND)
+    }),
+    ("ordinary-outage", || {
+        calls_after_an_outage(60 * SECOND, 3 * SECOND)
+    }),
     ("ordinary-restart", jobs_through_maintenance),
 ];
 
@@ -54,7 +58,7 @@ fn scripts_beside_readers() -> Result<String, String> {
 }
 
 /// Two of three brokers return. Once they have a leader, each client reads and publishes.
-fn calls_after_an_outage(outage: Duration) -> Result<String, String> {
+fn calls_after_an_outage(outage: Duration, limit: Duration) -> Result<String, String> {
     let mut scene = Scene::new(None)?;
     let [ready, done] = <[Rounds; 2]>::default();
     let (go, went) = tokio::sync::watch::channel(());
@@ -81,7 +85,7 @@ fn calls_after_an_outage(outage: Duration) -> Result<String, String> {
     scene.world.run_for(outage + 3 * SECOND);
 
     go.send_replace(());
-    all_within(&mut scene, &done, 3 * SECOND)
+    all_within(&mut scene, &done, limit)
 }
 
 /// Workers with a pattern and a short session each run a job while its leader is away for a minute.
