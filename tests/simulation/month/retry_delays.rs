@@ -12,6 +12,9 @@ struct PendingRetry {
     due: Duration,
     /// When a worker first received a new job in its place.
     overtaken: Option<Duration>,
+    /// Its worker was killed, which need not count as an attempt. It then keeps its place among the
+    /// jobs that have not failed, so only a later one overtakes it.
+    is_interrupted: bool,
 }
 
 /// The longest times that retries have waited.
@@ -45,16 +48,18 @@ impl RetryDelays {
         let now = clock::now();
         self.held.extend(jobs);
 
-        let mut has_new_job = false;
+        let mut last_new_job = None;
         for job in jobs {
             match self.pending.remove(job) {
                 Some(retry) => self.longest.add(&retry),
-                None => has_new_job = true,
+                None => last_new_job = last_new_job.max(Some(*job)),
             }
         }
+        let Some(new_job) = last_new_job else { return };
 
-        for retry in self.pending.values_mut() {
-            if has_new_job && now >= retry.due + ANSWER_TIME {
+        for (job, retry) in &mut self.pending {
+            let goes_first = !retry.is_interrupted || *job < new_job;
+            if goes_first && now >= retry.due + ANSWER_TIME {
                 retry.overtaken.get_or_insert(now);
             }
         }
@@ -64,7 +69,7 @@ impl RetryDelays {
     pub(super) fn note_answer(&mut self, job: usize, wait: Option<Duration>) {
         self.held.remove(&job);
         if let Some(wait) = wait {
-            self.expect(job, clock::now() + wait);
+            self.expect(job, clock::now() + wait, false);
         }
     }
 
@@ -76,13 +81,17 @@ impl RetryDelays {
         }
 
         for job in std::mem::take(&mut self.held) {
-            self.expect(job, due);
+            self.expect(job, due, true);
         }
     }
 
-    fn expect(&mut self, job: usize, due: Duration) {
-        let overtaken = None;
-        self.pending.insert(job, PendingRetry { due, overtaken });
+    fn expect(&mut self, job: usize, due: Duration, is_interrupted: bool) {
+        let retry = PendingRetry {
+            due,
+            overtaken: None,
+            is_interrupted,
+        };
+        self.pending.insert(job, retry);
     }
 
     /// Returns the delays so far, with those of the retries that still wait, and measures anew.

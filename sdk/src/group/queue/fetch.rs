@@ -80,9 +80,11 @@ impl AssignedState {
         let (ready, blocked) = self.count_prefetched();
         let round = self.batch.round;
         let awaited = round.and_then(|round| self.awaited(now, round.until));
-        // The broker of a retry or of a preferred topic need not be the first to answer.
-        if ready >= max && !(self.has_priority && awaited.is_some()) {
-            return awaited.min(self.answer_wait.end(now));
+        // The broker of a retry or of a preferred topic need not be the first to answer. A slow
+        // application would leave that record waiting until its next batch.
+        let needs_all = awaited.is_some() && (self.has_priority || self.speed(now) <= 1);
+        if ready >= max && !needs_all {
+            return None;
         }
         let completed = self.batch.completed;
         let is_recent = completed.is_some_and(|time| now < time + BUSY_KEY_TIME);
