@@ -30,7 +30,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import nullcontext
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache, reduce
 from operator import getitem
@@ -133,7 +133,8 @@ def alternate(
     """The reports of each round. Rows that differ only in their metric share them."""
     set_mtu(mtu)
     rounds = []
-    with connected(link) if link else nullcontext([]) as options:
+    with ExitStack() as links:
+        options = links.enter_context(connected(link)) if link else []
         whole = [" ".join([command, *options]) for command in commands]
         for number in range(pairs):
             step = -1 if number % 2 else 1
