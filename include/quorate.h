@@ -5,19 +5,63 @@
  *
  * - A negative status is an error. quorate_last_error() returns its text, one for each thread.
  * - Inputs are copied during the call. Each output has one function that frees it.
- * - timeout_ms: 0 does not wait, -1 waits without a limit, other values are milliseconds. A call
- *   returns QUORATE_E_WOULD_BLOCK if it would have to wait but may not, and QUORATE_E_WAIT_TIMEOUT
- *   after the time limit.
+ * - timeout_ms is in milliseconds. With 0 a call does not wait. With -1 it sets no limit, but the
+ *   client's own timeouts still apply, such as "client.connect_timeout_ms" in quorate_connect and
+ *   "producer.delivery_timeout_ms" in quorate_publish. A call returns QUORATE_E_WOULD_BLOCK if it
+ *   would have to wait but may not, and QUORATE_E_WAIT_TIMEOUT after timeout_ms.
  * - Handles are not pointers to memory. A handle that is NULL, of another type, closed or freed is
- *   an error, never undefined behaviour. Functions that free or close accept NULL.
- * - With 32-bit pointers, a process can make 134 million handles of each type; further calls fail.
- *   Batches have no such limit: the handle of a freed batch returns after 130 million others.
+ *   an error, never undefined behaviour. Functions that free or close accept NULL. A process can
+ *   keep 65,536 handles of each type open.
  * - Each field except struct_size may be left 0 to get its default.
- * - Each client has one library thread, which also runs its callbacks. The library's threads take
- *   no signals. Functions may be called from atexit functions and destructors, not from signal
- *   handlers.
- * - A forked child must make its own connection. It may use its parent's quorate_config_t; with
- *   other handles of the parent, calls return QUORATE_E_FORKED at once.
+ *
+ * Threads and callbacks
+ *
+ * A thread that calls the library needs a stack of at least 64 KiB. pthread_cancel of a thread that
+ * is in a call can abort the process.
+ *
+ * Each client has one library thread, which also runs its callbacks, so a callback that blocks
+ * delays only its own client. In a callback, a function that would wait returns
+ * QUORATE_E_WOULD_BLOCK, even if it belongs to another client. So does closing, if a callback calls
+ * exit.
+ *
+ * Exit
+ *
+ * The library closes nothing at exit: call quorate_close, or unsent messages are lost. On Linux it
+ * warns of them, if its warnings go to standard error. Every function may be called from an atexit
+ * function, and from the destructor of a static object, a thread_local object or a pthread key. In
+ * a statically linked program, a function with __attribute__((destructor)) may run too late to
+ * connect.
+ *
+ * Signals
+ *
+ * No function may be called from a signal handler. A signal does not interrupt a waiting call: use
+ * a timeout or a descriptor, or close the handle from another thread.
+ *
+ * The library installs no signal handler, and its threads block all signals except those of a
+ * fault, such as SIGSEGV. So handlers run on the program's threads, and sigwait and signalfd work
+ * whether the program blocks a signal before or after it connects. Callbacks run with the signals
+ * blocked, and a process that a callback starts inherits that.
+ *
+ * Forks
+ *
+ * A forked child must make its own connection. It may use its parent's quorate_config_t. With other
+ * handles of the parent, calls return QUORATE_E_FORKED at once and do not affect the parent, so the
+ * child may also run the destructors of static objects. fork pauses the library's threads, and
+ * waits up to 250 ms for each one that is in a callback. For daemons, see quorate_spool_open.
+ *
+ * 32-bit pointers
+ *
+ * A process can create 134 million handles of each type in its lifetime. After that, a call that
+ * needs another one fails with QUORATE_E_OVERLOADED, or returns NULL. So keep configs and
+ * completion queues rather than creating one for each message. The table of handles grows to about
+ * 1 MiB for each type.
+ *
+ * Batches have no such limit, because their handles are used again. The handle of a freed batch
+ * stays invalid for at least 130 million further batches, if at most 2,000 are open at once.
+ *
+ * The option in_flight_bytes_max must be below 4 GiB, and at most 512 MiB of it are used. A spool
+ * can exceed 4 GiB. This header uses neither off_t nor time_t, so a program may choose their
+ * widths.
  */
 
 
@@ -612,6 +656,12 @@ uint32_t quorate_abi_version(void);
  * `function` is NULL, the library is silent. Without any call, warnings and errors go to stderr,
  * at most 5 of each kind in 10 s. The variable `QUORATE_LOG` names another level, or `off`.
  *
+ * By default, the library drops a line rather than wait for a full pipe. It also writes to
+ * descriptor 2 only if that is still the file that it was when the library was loaded, or the same
+ * file as standard output: a program that closes stderr gets descriptor 2 for its next file, and a
+ * warning would damage that file. If the program redirects only stderr while it runs, set
+ * `QUORATE_LOG=warn`.
+ *
  * `function` is called from any thread, mostly from the library's. It must be quick, must not call
  * `quorate_set_log`, and must not throw or use `longjmp`. Its texts are UTF-8 and valid until it
  * returns.
@@ -824,6 +874,14 @@ quorate_status_t quorate_publish_after(struct quorate_client_t *client,
  * call waits as usual.
  * Does not block. Call it from any thread.
  *
+ * The deferral belongs to the thread. In a language whose tasks move between threads, such as Go,
+ * make both calls in one C function.
+ *
+ * A client sends the messages of `quorate_publish` for one topic in the order of the calls. Only a
+ * producer also keeps that order when the topic was created again or has forgotten an idle
+ * producer. `quorate_close` waits for the messages of `quorate_publish` calls that have started,
+ * also of cancelled ones, and counts them in its report.
+ *
  * Errors are returned by the deferred call, which then has done nothing:
  * `QUORATE_E_INVALID_ARGUMENT`: another call of the queue has this `id`. `QUORATE_E_OVERLOADED`:
  * the queue has 1,048,576 calls. `QUORATE_E_CLOSED`: the queue was freed.
@@ -876,7 +934,7 @@ quorate_status_t quorate_completions_finish(struct quorate_completions_t *comple
  * Cancels a call that was not finished, whether or not it is complete. Its outputs are never
  * written, and what it has opened is closed. Afterwards `id` can be used again. An event stays for
  * the next `quorate_next_event`. Publishing and closing go on in the background; any other change
- * may or may not take effect.
+ * may or may not take effect. A spool whose opening was cancelled stays locked for a moment.
  * Does not block. Call it from any thread.
  *
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: the queue has no such call.
@@ -1208,6 +1266,11 @@ quorate_status_t quorate_producer_partition_of(struct quorate_producer_t *produc
  * threads. Needs no broker: the spool connects and forwards in the background. Free it with
  * `quorate_spool_close`. `config` is as for `quorate_connect`, and may have "spool.*" options.
  * Waits for the disk. Call it from any thread.
+ *
+ * The directory stays locked until the spool is closed or the process that opened it ends, even if
+ * a forked child lives on. Until then every other attempt to open it fails, also in the same
+ * process. A daemon should detach before it opens its spool; otherwise it must open the spool
+ * again after its parent has ended.
  *
  * Errors, with `*out` NULL: `QUORATE_E_SPOOL_LOCKED`, `QUORATE_E_SPOOL_FILES`,
  * `QUORATE_E_SPOOL_FULL` if the disk has no room for a new spool, `QUORATE_E_INVALID_ARGUMENT` if
