@@ -378,7 +378,15 @@ impl World {
     /// Ends each history with a power cut: all brokers are stopped cleanly and started, and then
     /// killed and started. Returns whether they were ready within `limit` each time.
     pub(crate) fn restart_and_kill(&mut self, limit: Duration) -> bool {
-        let is_down = |world: &Self| world.members().all(|broker| !broker.host.is_up());
+        // The operator may still add a machine, which is then not among them.
+        let stopped: Vec<_> = self
+            .members()
+            .map(|broker| broker.host.name.clone())
+            .collect();
+        let is_down = |world: &Self| {
+            let mut running = world.members().filter(|broker| broker.host.is_up());
+            running.all(|broker| !stopped.contains(&broker.host.name))
+        };
         let is_ready = |world: &Self| world.members().all(BrokerHost::is_ready);
 
         self.members().for_each(BrokerHost::drain);
