@@ -1,5 +1,5 @@
-//! Opens a PRODUCE stream. A small first batch goes directly behind the request, which saves a round
-//! trip to its receipt.
+//! Opens a PRODUCE stream. A small first batch goes directly behind the request, which saves a
+//! round trip to its receipt.
 //!
 //! That batch may be in the log until the broker refuses the stream. A message that has waited in
 //! the queue instead is known not to be stored when it expires. So no batch goes ahead where an

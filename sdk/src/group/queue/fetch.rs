@@ -13,7 +13,7 @@ use crate::group::state::{AssignedState, Ending, Interest};
 /// For this long after a round, records whose keys have become free are delivered without another
 /// one. Otherwise each record of a busy key would take a round trip.
 const BUSY_KEY_TIME: Duration = Duration::from_millis(100);
-/// How long a broker may take to read a retry from its disk and lease it. A broker that has died
+/// How long a broker may take to lease a retry, besides its round trip. A broker that has died
 /// delays a full batch by no more than this.
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
