@@ -15,7 +15,7 @@ pub const PROTOCOL_VERSION: u16 = 1;
 
 /// The feature levels that this build supports. The level of a cluster says which metadata
 /// commands, control records and checkpoints its brokers may write.
-pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=9;
+pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=10;
 
 /// The bit in `features` of a broker that renews certificates, and of a client that asks for it.
 pub const FEATURE_CERTIFICATES: u64 = 1;

@@ -2,7 +2,7 @@
 
 A listing has one fact in each line, and the API is compatible if every released line still holds.
 Facts that forbid an addition, such as all fields of an exhaustive struct, are lines too. A renewal
-keeps all lines, and adds those of the items that the documentation shows.
+replaces the listings by the present API.
 `cargo xtask lint api node` and `cargo xtask generate api` run this program.
 """
 
@@ -32,6 +32,8 @@ RELEASED = Path(__file__).with_name("released")
 PLAIN_TRAIT = re.compile(r"(\S+ impl) (\S+)")
 PLAIN_TRAITS = re.compile(r"(\S+ impl) (\S+(?: \+ \S+)+)")
 LANGUAGES = ("rust", "c", "cpp", "python", "node", "http")
+# The packages that applications use. The others may change freely.
+RUST_PACKAGES = ("quorate", "quorate-test")
 
 
 @dataclass
@@ -39,18 +41,7 @@ class Present:
     """The API of one language in the source tree."""
 
     lines: list[str]
-    # Those of the lines that a renewal adds, if not all.
-    offered: list[str] | None = None
     normalized: Callable[[str], str] = str
-
-
-def renewed(
-    released: Iterable[str], offered: Iterable[str], normalized: Callable[[str], str] = str
-) -> list[str]:
-    """The released lines, and the offered ones that say something new."""
-    kept = list(released)
-    known = set(map(normalized, kept))
-    return kept + [line for line in offered if normalized(line) not in known]
 
 
 def to_text(lines: Iterable[str]) -> str:
@@ -87,11 +78,17 @@ def library_packages(root: Path) -> list[Json]:
 
 def rust_present(root: Path, rustdoc: Path) -> Present:
     packages = library_packages(root)
-    files = (rustdoc / f"{each['name'].replace('-', '_')}.json" for each in packages)
-    api = rust_api.Api(json.loads(file.read_bytes()) for file in files)
-    features = [line for package in packages for line in rust_api.cargo_features(package)]
-    shown = api.lines(with_hidden=False)
-    return Present([*api.lines(), *features], [*shown, *features], api.normalized)
+    files = (rustdoc / f"{crate_name(each['name'])}.json" for each in packages)
+    roots = [crate_name(name) for name in RUST_PACKAGES]
+    api = rust_api.Api((json.loads(file.read_bytes()) for file in files), roots)
+
+    listed = (package for package in packages if package["name"] in RUST_PACKAGES)
+    features = [line for package in listed for line in rust_api.cargo_features(package)]
+    return Present([*api.lines(), *features], api.normalized)
+
+
+def crate_name(package: str) -> str:
+    return package.replace("-", "_")
 
 
 def node_lines(package: Path) -> list[str]:
@@ -126,22 +123,21 @@ def main() -> int:
 
     apis = {each: present(each, arguments.root, arguments.rustdoc) for each in arguments.languages}
     files = {language: RELEASED / f"{language}.txt" for language in apis}
-    released = {language: list(from_text(file.read_text())) for language, file in files.items()}
+    if arguments.action == "renew":
+        for language, api in apis.items():
+            files[language].write_text(to_text(api.lines))
+        return 0
 
     is_intact = True
     for language, api in apis.items():
-        if messages := breaks(released[language], api.lines, api.normalized):
+        released = from_text(files[language].read_text())
+        if messages := breaks(released, api.lines, api.normalized):
             print(f"These lines (-) of {language}.txt do not hold;", end=" ")
             print("see CONTRIBUTING.md, 'The public API':", *messages, sep="\n")
             is_intact = False
     if not is_intact:
         return 1
     print(f"The released API is intact: {', '.join(apis)}.")
-
-    if arguments.action == "renew":
-        for language, api in apis.items():
-            lines = renewed(released[language], api.offered or api.lines, api.normalized)
-            files[language].write_text(to_text(lines))
     return 0
 
 

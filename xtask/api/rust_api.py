@@ -1,4 +1,4 @@
-"""Lists the public items of Rust crates, hidden ones too, from rustdoc's JSON.
+"""Lists the items that the documentation of Rust crates shows, from rustdoc's JSON.
 
 Only public paths appear, so an item may move to another private module or to another crate.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from rust_types import Json, Printer, listed, tagged
 
@@ -48,40 +48,31 @@ class Crate:
 
 
 class Api:
-    """The public items of crates that may export each other's items."""
+    """The items that the crates in `roots` show. The other crates may define some of them."""
 
-    def __init__(self, documents: Iterable[Json]) -> None:
+    def __init__(self, documents: Iterable[Json], roots: Container[str]) -> None:
         crates = [Crate(document) for document in documents]
         self._definitions = {
             key: (crate, item) for crate in crates for key, item in crate.definitions()
         }
         # The public paths of each item, each with the features that it needs.
         self._paths: dict[Key, dict[str, str]] = defaultdict(dict)
-        # The paths that the documentation does not show.
-        self._hidden: set[str] = set()
         for crate in crates:
-            self._visit(crate, crate.root, crate.name, "", hidden=False)
+            if crate.name in roots:
+                self._visit(crate, crate.root, crate.name, "")
         self._aliases = {
             path: self._name(key) for key, paths in self._paths.items() for path in paths
         }
 
-    def lines(self, *, with_hidden: bool = True) -> Iterator[str]:
+    def lines(self) -> Iterator[str]:
         for key, paths in self._paths.items():
             name = self._name(key)
-            if name in self._hidden and not with_hidden:
-                continue
             for path, features in paths.items():
-                if with_hidden or path not in self._hidden:
-                    yield f"{path} is {name}{features}"
+                yield f"{path} is {name}{features}"
             if key in self._definitions:
                 crate, item = self._definitions[key]
-                for line in self._describer(crate, with_hidden).item(name, item):
-                    if with_hidden or not self._implements_for_hidden(line):
-                        yield line + paths[name]
-
-    def _implements_for_hidden(self, line: str) -> bool:
-        _, _, implementation = line.partition(" impl ")
-        return not self._hidden.isdisjoint(PATH.findall(implementation))
+                for line in self._describer(crate).item(name, item):
+                    yield line + paths[name]
 
     def normalized(self, line: str) -> str:
         """The line with one path for each item, so that an item may gain further paths."""
@@ -95,35 +86,37 @@ class Api:
         parent, separator, member = path.rpartition("::")
         return self._normalized_path(parent) + separator + member if parent else path
 
-    def _describer(self, crate: Crate, with_hidden: bool) -> Describer:
-        return Describer(crate, Printer(lambda id: self._name(crate.key(id))), with_hidden)
+    def _describer(self, crate: Crate) -> Describer:
+        return Describer(crate, Printer(lambda id: self._name(crate.key(id))))
 
-    def _visit(self, crate: Crate, module: Json, prefix: str, inherited: str, hidden: bool) -> None:
+    def _visit(self, crate: Crate, module: Json, prefix: str, inherited: str) -> None:
         for id in module["inner"]["module"]["items"]:
             item = crate.item(id)
+            if is_hidden(item):
+                continue
+
             kind, inner = tagged(item["inner"])
             features = inherited + needed_features(item)
-            hides = hidden or is_hidden(item)
             if kind != "use":
-                self._add(crate.key(id), f"{prefix}::{item['name']}", features, hides)
+                self._add(crate.key(id), f"{prefix}::{item['name']}", features)
             elif inner["is_glob"]:
-                self._visit(*self._definitions[crate.key(inner["id"])], prefix, features, hides)
+                self._visit(*self._definitions[crate.key(inner["id"])], prefix, features)
             else:
-                self._add(crate.key(inner["id"]), f"{prefix}::{inner['name']}", features, hides)
+                self._add(crate.key(inner["id"]), f"{prefix}::{inner['name']}", features)
 
-    def _add(self, key: Key, path: str, features: str, hidden: bool) -> None:
-        self._paths[key][path] = features
+    def _add(self, key: Key, path: str, features: str) -> None:
         definition = self._definitions.get(key)
-        if hidden or (definition and is_hidden(definition[1])):
-            self._hidden.add(path)
+        if definition and is_hidden(definition[1]):
+            return
+
+        self._paths[key][path] = features
         if key[0] == "module" and definition:
-            self._visit(*definition, path, features, path in self._hidden)
+            self._visit(*definition, path, features)
 
     def _name(self, key: Key) -> str:
         _, crate, *modules = key
         if key in self._definitions and key in self._paths:
-            paths = self._paths[key]
-            return min(paths, key=lambda path: (path in self._hidden, path.count("::"), path))
+            return min(self._paths[key], key=lambda path: (path.count("::"), path))
         # The private modules of the standard library change between versions of Rust.
         if crate in STANDARD_CRATES:
             name = modules[-1]
@@ -138,14 +131,13 @@ class Api:
 class Describer:
     """Says what programs can rely on about the items of one crate, one fact in each line."""
 
-    def __init__(self, crate: Crate, printer: Printer, with_hidden: bool) -> None:
+    def __init__(self, crate: Crate, printer: Printer) -> None:
         self._crate = crate
         self._printer = printer
-        self._with_hidden = with_hidden
 
     def _listed(self, ids: Iterable[int]) -> list[Json]:
         items = map(self._crate.item, ids)
-        return [item for item in items if self._with_hidden or not is_hidden(item)]
+        return [item for item in items if not is_hidden(item)]
 
     def item(self, name: str, item: Json) -> Iterator[str]:
         kind, inner = tagged(item["inner"])

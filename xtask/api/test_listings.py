@@ -13,7 +13,7 @@ import c_api
 import python_api
 import rust_api
 from comparison import breaks
-from listings import from_text, renewed, to_text
+from listings import from_text, to_text
 
 CRATE = """
 mod inner {
@@ -64,7 +64,8 @@ __all__ = ["Client", "Receipt"]
 def documented(source: str) -> rust_api.Api:
     flags = '- -o - --crate-name ours --edition 2024 --cap-lints allow --cfg feature="extra"'
     command = [str(Path(__file__).with_name("rustdoc")), *flags.split()]
-    return rust_api.Api([json.loads(subprocess.check_output(command, input=source.encode()))])
+    document = json.loads(subprocess.check_output(command, input=source.encode()))
+    return rust_api.Api([document], ["ours"])
 
 
 def rust(released: str, present: str) -> list[str]:
@@ -91,7 +92,7 @@ LANGUAGES = {"rust": (rust, CRATE), "c": (c, HEADER), "python": (python, PACKAGE
 # The language, a text of its source, the replacement, and the released line that is reported.
 BREAKING = [
     ("rust", "pub fn function() {}", "", "ours::function fn()"),
-    ("rust", "pub fn hidden", "fn hidden", "ours::hidden fn()"),
+    ("rust", "pub fn function", "#[doc(hidden)] pub fn function", "ours::function fn()"),
     ("rust", "pub a: u8", "pub a: u8, pub z: u8", "ours::Literal exhaustive {a}"),
     ("rust", "pub a: u8", "pub a: u8, z: u8", "ours::Literal exhaustive {a}"),
     ("rust", "pub b: u8", "pub b: u16", "ours::Open.b field: u8"),
@@ -133,6 +134,7 @@ COMPATIBLE = [
     ("rust", "required(&self);", "required(&self); fn z(&self) {}"),
     ("rust", "key: &str", "name: &str"),
     ("rust", "inner", "moved"),
+    ("rust", "pub fn hidden", "fn hidden"),
     ("rust", "pub mod nested", "pub use nested::Deep; pub mod nested"),
     ("rust", '#[cfg(feature = "extra")]', ""),
     ("c", "void quorate_free", "int quorate_z(int z);\n#define QUORATE_Z 1\nvoid quorate_free"),
@@ -162,7 +164,7 @@ class Comparison(unittest.TestCase):
                 messages = self.changed(language, old, new)
                 assert not messages, messages
 
-    def test_renewal_adds_only_what_is_offered(self) -> None:
+    def test_listing_has_only_what_the_documentation_shows(self) -> None:
         added = """
         pub fn shown() {}
         #[doc(hidden)] pub fn unlisted_function() {}
@@ -175,10 +177,7 @@ class Comparison(unittest.TestCase):
         pub enum Mixed { Shown, #[doc(hidden)] UnlistedVariant }
         pub struct Partly { pub shown: u8, #[doc(hidden)] pub unlisted_field: u8 }
         """
-        api = documented(CRATE + added)
-        released = list(documented(CRATE).lines())
-        lines = renewed(released, api.lines(with_hidden=False), api.normalized)
+        lines = list(documented(CRATE + added).lines())
         expected = ["ours::shown fn()", "ours::Exported struct", "ours::Mixed::Shown variant"]
-        assert {*released, "ours::hidden fn()", *expected} <= set(lines)
-        assert not [line for line in lines if "unlisted" in line.lower()]
-        assert not breaks(lines, api.lines(), api.normalized)
+        assert set(expected) <= set(lines)
+        assert not [line for line in lines if "unlisted" in line.lower() or "hidden" in line]

@@ -148,3 +148,8 @@ pub const LARGER_FILTERS_LEVEL: u16 = 8;
 
 /// Cursors store how many attempts of a record have asked for a delay.
 pub const WAITS_LEVEL: u16 = 9;
+
+// Level 10: version 0.10
+
+/// A new consumer group belongs to the application that has created it.
+pub const GROUP_OWNERS_LEVEL: u16 = 10;
