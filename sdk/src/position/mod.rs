@@ -49,6 +49,23 @@ pub enum End {
 }
 
 impl Start {
+    /// Parses the position of a deletion or a reset. Unlike [`str::parse`], it refuses a time ago
+    /// without a unit: `time:-30` would give up all but the last 30 milliseconds.
+    ///
+    /// # Errors
+    /// The text is no position, or lacks that unit.
+    #[doc(hidden)]
+    pub fn parse_with_unit(text: &str) -> Result<Self, String> {
+        let start = text.parse()?;
+
+        match (start, text.strip_prefix("time:-").map(str::trim)) {
+            (Self::Ago(ago), Some(number)) if !ago.is_zero() && !has_unit(number) => Err(format!(
+                "`{text}` has no unit; write one, such as -{number}s or -{number}d"
+            )),
+            _ => Ok(start),
+        }
+    }
+
     pub(crate) fn to_wire(self, wall_micros: u64) -> StartPosition {
         StartPosition::from(match self {
             Self::Earliest => WireStart::Earliest,
@@ -207,6 +224,17 @@ mod tests {
         assert_eq!(Start::Time(late).to_wire(0), start);
         let end = EndPosition::from(Until::Time(last));
         assert_eq!(End::Time(late).to_wire(0), end);
+    }
+
+    #[test]
+    fn position_of_a_deletion_needs_a_unit() {
+        assert!(Start::parse_with_unit("time:-30").is_err());
+        for text in ["time:-30d", "-30d", "time:-0", "latest"] {
+            assert_eq!(
+                Start::parse_with_unit(text).ok(),
+                Some(text.parse().unwrap())
+            );
+        }
     }
 
     #[test]
