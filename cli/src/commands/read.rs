@@ -20,11 +20,11 @@ pub(crate) struct Arguments {
     topic: String,
     #[command(flatten)]
     connection: ConnectionOptions,
-    /// Number of the partition [default: 0]
+    /// Read only this partition, as offset:N needs it [default: all, one after the other]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// First record: earliest, latest, offset:N, time:T, last:N, or a relative time such as -1h
-    /// [default: earliest]
+    /// First record of each partition: earliest, latest, offset:N, time:T, last:N, or a relative
+    /// time such as -1h [default: earliest]
     #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::position)]
     from: Option<String>,
     /// End of the range (exclusive): tail, offset:N, time:T, or a relative time such as -1h

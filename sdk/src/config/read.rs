@@ -1,4 +1,4 @@
-//! Section `read`: a page of a partition's history.
+//! Section `read`: a page of a topic's history.
 
 use crate::config::option_key::OptionKey;
 use crate::position::{End, Start};
@@ -6,7 +6,7 @@ use crate::text::parse;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ReadOptions {
-    pub(crate) partition: u32,
+    pub(crate) partition: Option<u32>,
     pub(crate) from: Start,
     pub(crate) until: End,
     pub(crate) limit: u32,
@@ -16,7 +16,7 @@ pub(crate) struct ReadOptions {
 impl Default for ReadOptions {
     fn default() -> Self {
         Self {
-            partition: 0,
+            partition: None,
             from: Start::Earliest,
             until: End::Tail,
             limit: 1000,
@@ -27,7 +27,11 @@ impl Default for ReadOptions {
 
 impl ReadOptions {
     pub(super) const KEYS: &[OptionKey] = &[
-        OptionKey::new("partition", "0", "the partition to read"),
+        OptionKey::new(
+            "partition",
+            "",
+            "only this partition; empty = all, one after the other",
+        ),
         OptionKey::new("from", "earliest", "the first record, as `subscribe.from`"),
         OptionKey::new("until", "tail", "the end, as `subscribe.until`"),
         OptionKey::new("limit", "1000", "the most records of a page"),
@@ -36,7 +40,8 @@ impl ReadOptions {
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
         match key {
-            "partition" => self.partition = parse::count(text)?,
+            "partition" if text.is_empty() => self.partition = None,
+            "partition" => self.partition = Some(parse::count(text)?),
             "from" => self.from = text.parse()?,
             "until" => self.until = text.parse()?,
             "limit" => self.limit = parse::count(text)?,

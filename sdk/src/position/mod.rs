@@ -49,6 +49,21 @@ pub enum End {
 }
 
 impl Start {
+    /// The start as it is at this Unix time in microseconds, which does not move with the clock.
+    pub(crate) fn at(self, wall_micros: u64) -> Self {
+        match self {
+            Self::Ago(ago) => Self::at_micros(micros_before(wall_micros, ago)),
+            fixed => fixed,
+        }
+    }
+
+    /// The start at this Unix time in microseconds.
+    pub(crate) fn at_micros(micros: u64) -> Self {
+        Self::Time(
+            SystemTime::UNIX_EPOCH + Duration::from_micros(micros.min(HybridTime::MICROS_MAX)),
+        )
+    }
+
     /// Parses the position of a deletion or a reset. Unlike [`str::parse`], it refuses a time ago
     /// without a unit: `time:-30` would give up all but the last 30 milliseconds.
     ///

@@ -1,4 +1,4 @@
-//! Reads pages of a partition's history.
+//! Reads pages of a topic's history, one partition after the other.
 
 pub(crate) mod get;
 mod page_collector;
@@ -37,7 +37,10 @@ use crate::topology::{PartitionRef, partition};
 /// A page ends with the batch that makes it reach this size after decompression.
 const PAGE_BYTES_MAX: u32 = 16 << 20;
 
-/// Reads one page of a partition when awaited. The methods are named like the `read.*` options.
+/// Reads one page of a topic when awaited. The methods are named like the `read.*` options.
+///
+/// Without [`Self::partition`], the pages go through all partitions, one after the other, and the
+/// start and the end apply to each. An offset is then refused if the topic has several partitions.
 ///
 /// Waits while records arrive or a quota delays them, and otherwise at most
 /// `client.request_timeout_ms`. Fails if an option is invalid, if the topic or partition does not
@@ -46,7 +49,7 @@ const PAGE_BYTES_MAX: u32 = 16 << 20;
 ///
 /// ```no_run
 /// # async fn page(client: quorate::Client) -> quorate::Result<()> {
-/// let page = client.read("orders").offsets(100..).limit(50).await?;
+/// let page = client.read("orders").limit(50).await?;
 /// for record in &page.records {
 ///     println!("{} {:?}", record.offset, record.text());
 /// }
@@ -62,8 +65,8 @@ pub struct Read {
     handle: Arc<ClientHandle>,
     topic: String,
     options: ReadOptions,
-    /// The id of the topic that the cursor belongs to, if the cursor has one.
-    topic_id: Option<TopicId>,
+    /// Where an earlier page ended. Its offset is also in `options`.
+    cursor: Option<Cursor>,
     /// Only the newest record of this key.
     key: Option<Bytes>,
     /// The part of the timeout that the lookup of the key has used before this read.
@@ -73,13 +76,22 @@ pub struct Read {
     error: Option<Error>,
 }
 
+/// The part of a page that one partition has given.
+struct PartitionPage {
+    page: Page,
+    /// The size of its batches after decompression.
+    bytes: u64,
+    /// How many partitions the topic has.
+    partitions: u32,
+}
+
 impl Read {
     pub(crate) fn new(handle: &Arc<ClientHandle>, topic: &str) -> Self {
         let read = Self {
             options: handle.core.options.read.clone(),
             handle: Arc::clone(handle),
             topic: topic.to_owned(),
-            topic_id: None,
+            cursor: None,
             key: None,
             spent: Duration::ZERO,
             bytes_max: PAGE_BYTES_MAX,
@@ -111,7 +123,7 @@ impl Read {
         match options.set(name, value) {
             Ok(()) => {
                 if options.read.from != self.options.from {
-                    self.topic_id = None;
+                    self.cursor = None;
                 }
                 self.options = options.read;
             }
@@ -122,16 +134,16 @@ impl Read {
         self.at_cursor()
     }
 
-    /// The partition to read. Default: partition 0.
+    /// Reads only this partition. Default: all of them.
     pub fn partition(mut self, partition: u32) -> Self {
-        self.options.partition = partition;
+        self.options.partition = Some(partition);
         self
     }
 
     /// Where to start. Default: at the first record in the log.
     pub fn from(mut self, start: Start) -> Self {
         self.options.from = start;
-        self.topic_id = None;
+        self.cursor = None;
         self
     }
 
@@ -141,7 +153,7 @@ impl Read {
         self
     }
 
-    /// Reads these offsets, such as `100..200` or `100..`.
+    /// Reads these offsets of one partition, such as `100..200` or `100..`.
     pub fn offsets(mut self, offsets: impl RangeBounds<u64>) -> Self {
         self = self.from(match offsets.start_bound() {
             Bound::Included(offset) => Start::Offset(*offset),
@@ -169,7 +181,7 @@ impl Read {
         self
     }
 
-    /// Reads the last `count` records.
+    /// Reads the last `count` records of each partition.
     pub fn last(self, count: u64) -> Self {
         self.from(Start::Last(count)).until(End::Tail)
     }
@@ -177,9 +189,10 @@ impl Read {
     /// Continues where an earlier page ended. If the topic was deleted and recreated since then,
     /// the read fails with [`crate::ErrorKind::TopicMismatch`].
     pub fn after(mut self, cursor: Cursor) -> Self {
-        self.options.partition = cursor.partition.get();
+        let is_of_one_partition = cursor.onward.is_none();
+        self.options.partition = is_of_one_partition.then_some(cursor.partition.get());
         self = self.from(Start::Offset(cursor.offset.get()));
-        self.topic_id = cursor.topic;
+        self.cursor = Some(cursor);
         self
     }
 
@@ -240,10 +253,90 @@ impl Read {
         receiver
     }
 
-    async fn page(self) -> Result<Page> {
+    async fn page(mut self) -> Result<Page> {
         if let Some(error) = self.error {
             return Err(error);
         }
+        let wall_micros = self.handle.core.clock.wall_micros();
+        self.options.from = self.options.from.at(wall_micros);
+
+        let first = self.partition_page().await?;
+        match self.onward() {
+            Some(onward) => Box::pin(self.fill(first, onward)).await,
+            None => Ok(first.page),
+        }
+    }
+
+    /// The partition in which the page begins.
+    fn first_partition(&self) -> PartitionId {
+        match &self.cursor {
+            Some(cursor) => cursor.partition,
+            None => PartitionId::new(self.options.partition.unwrap_or(0)),
+        }
+    }
+
+    /// Where the read starts in the later partitions. None if it is of one partition.
+    fn onward(&self) -> Option<Start> {
+        match (&self.cursor, self.options.partition) {
+            (Some(cursor), _) => cursor.onward,
+            (None, Some(_)) => None,
+            (None, None) => Some(self.options.from),
+        }
+    }
+
+    /// Adds the records of the later partitions to a page, until it is full.
+    async fn fill(mut self, first: PartitionPage, onward: Start) -> Result<Page> {
+        let PartitionPage {
+            mut page,
+            mut bytes,
+            partitions,
+        } = first;
+        let limit = self.options.limit;
+        let bytes_max = self.bytes_max;
+
+        for partition in self.first_partition().get() + 1..partitions {
+            let records = u32::try_from(page.records.len()).unwrap_or(u32::MAX);
+            let bytes_left = bytes_max.saturating_sub(u32::try_from(bytes).unwrap_or(u32::MAX));
+            if page.next.is_none() && (records >= limit || bytes_left == 0) {
+                page.next = page.cursor_after_records();
+            }
+            if let Some(next) = &mut page.next {
+                next.onward = Some(onward);
+                break;
+            }
+
+            self = self.partition(partition).from(onward);
+            self = self.limit(limit - records).bytes_max(bytes_left);
+            let mut later = self.partition_page().await?;
+            if later.page.topic_id != page.topic_id {
+                let message = "the topic was deleted and created again during the read; read again";
+                return Err(Error::new(ErrorCode::TOPIC_MISMATCH, message));
+            }
+            bytes += later.bytes;
+            page.records.append(&mut later.page.records);
+            page.next = later.page.next;
+            page.tail = later.page.tail;
+        }
+        Ok(page)
+    }
+
+    /// Refuses an offset that would apply to several partitions.
+    fn check_offsets(&self, partitions: u32) -> Result<()> {
+        let Some(onward) = self.onward().filter(|_| partitions > 1) else {
+            return Ok(());
+        };
+        if !matches!(onward, Start::Offset(_)) && !matches!(self.options.until, End::Offset(_)) {
+            return Ok(());
+        }
+
+        let message = format!(
+            "an offset belongs to one partition, and `{}` has {partitions}: name the partition to read",
+            self.topic
+        );
+        Err(Error::invalid(message))
+    }
+
+    async fn partition_page(&self) -> Result<PartitionPage> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
         let mut refused = None;
@@ -272,7 +365,11 @@ impl Read {
 
     /// Retries while that may help. The caller limits the time; `refused` keeps the last refusal
     /// for it.
-    async fn retrying(&self, refused: &mut Option<Error>, silence: &SilenceTimer) -> Result<Page> {
+    async fn retrying(
+        &self,
+        refused: &mut Option<Error>,
+        silence: &SilenceTimer,
+    ) -> Result<PartitionPage> {
         let mut attempts = LeaderAttempts::new(&self.handle.core);
         let mut collected = None;
         loop {
@@ -284,7 +381,7 @@ impl Read {
                 Ok(page) => return Ok(page),
                 Err(rejected) => rejected,
             };
-            let error = error.at(format_args!("{}/{}", self.topic, self.options.partition));
+            let error = error.at(format_args!("{}/{}", self.topic, self.first_partition()));
             if !error.is_retryable() {
                 return Err(error);
             }
@@ -300,7 +397,7 @@ impl Read {
         PartitionRef {
             name: &self.topic,
             topic,
-            partition: PartitionId::new(self.options.partition),
+            partition: self.first_partition(),
         }
     }
 
@@ -312,15 +409,17 @@ impl Read {
         found: &mut TopicId,
         collected: &mut Option<PageCollector>,
         silence: &SilenceTimer,
-    ) -> Result<Page, Rejected> {
+    ) -> Result<PartitionPage, Rejected> {
         attempts.begin();
         let core = &self.handle.core;
-        let topic = match self.topic_id {
+        let topic = match self.cursor.as_ref().and_then(|cursor| cursor.topic) {
             Some(id) => core.topic_with_id(&self.topic, id, "the cursor").await?,
             None => core.topic(&self.topic, false).await?,
         };
         *found = topic.id;
-        let id = PartitionId::new(self.options.partition);
+        let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+        self.check_offsets(partitions)?;
+        let id = self.first_partition();
         if partition(&topic, id).is_none() {
             let message = format!("there is no partition {id} of `{}`", self.topic);
             return Err(Error::new(ErrorCode::UNKNOWN_PARTITION, message).into());
@@ -340,6 +439,11 @@ impl Read {
             let (stream, params) = self.stream_params(&pages.begin_stream())?;
             Ok(core.stream_open(stream, topic.id, id, params))
         };
+        let finished = |page, pages: &PageCollector| PartitionPage {
+            page,
+            bytes: pages.decoded_bytes(),
+            partitions,
+        };
         if self.key.is_none()
             && let Nearest::Follower(near) =
                 core.nearest(self.partition_ref(topic.id), leader).await
@@ -349,14 +453,15 @@ impl Read {
                 .try_follower(near, Some(silence), Box::pin(reading))
                 .await
             {
-                return Ok(page);
+                return Ok(finished(page, pages));
             }
         }
         let reading = self.read_from(open(pages)?, leader, pages, silence);
         let read = core
             .while_leader_unchanged(self.partition_ref(topic.id), leader, reading)
             .await;
-        read.map_err(Rejected::retry_if_topic_unknown)
+        let page = read.map_err(Rejected::retry_if_topic_unknown)?;
+        Ok(finished(page, pages))
     }
 
     async fn read_from(

@@ -73,6 +73,10 @@ impl PageCollector {
         self.topic == topic && self.reached().is_some()
     }
 
+    pub(crate) const fn decoded_bytes(&self) -> u64 {
+        self.decoded
+    }
+
     /// The offset after the last record that was taken or skipped.
     fn reached(&self) -> Option<Offset> {
         let taken = self.records.last().map(|record| record.offset.next());
@@ -196,6 +200,7 @@ impl PageCollector {
             partition: self.origin.partition,
             offset,
             topic: Some(self.topic),
+            onward: None,
         }
     }
 

@@ -10,8 +10,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use quorate_protocol::{EXPIRES_HEADER, HybridTime, MessageId, Offset, PartitionId, Term, TopicId};
+use quorate_protocol::{
+    EXPIRES_HEADER, HybridTime, MessageId, Offset, PartitionId, Start as WireStart, StartPosition,
+    Term, TopicId,
+};
 
+use crate::position::Start;
 use crate::record::batch_filter::SkippedBatches;
 use crate::record::level::AckLevel;
 
@@ -250,7 +254,8 @@ pub struct Gap {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GapReason {
-    /// Retention removed them.
+    /// Retention removed them. In a compacted topic, tombstones have expired, among these records
+    /// or later ones.
     Retention,
     /// This subscription fell behind, and it was opened with `WhenSlow::SkipToLatest`.
     Slow,
@@ -278,15 +283,15 @@ impl fmt::Display for Gap {
     }
 }
 
-/// A page of a partition's history.
+/// A page of a topic's history.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Page {
-    /// The records, in order.
+    /// The records, in the order of their partitions and offsets.
     pub records: Vec<Record>,
     /// Where the next page starts. None if this one reached the requested end.
     pub next: Option<Cursor>,
-    /// The high watermark of the partition: the first offset that is not committed.
+    /// The first uncommitted offset of the partition in which the page ends.
     pub tail: Offset,
     /// For the cursors of the HTTP gateway's search.
     #[doc(hidden)]
@@ -294,6 +299,15 @@ pub struct Page {
     /// For that search too.
     #[doc(hidden)]
     pub skipped: SkippedBatches,
+}
+
+impl Page {
+    /// The place after the last record, if there is one.
+    pub(crate) fn cursor_after_records(&self) -> Option<Cursor> {
+        let last = self.records.last()?;
+        let next = last.offset.next().get();
+        Some(Cursor::new(Some(self.topic_id), last.partition.get(), next))
+    }
 }
 
 /// Where the next page starts. Its text form can be stored. It belongs to one topic: a later topic
@@ -304,6 +318,8 @@ pub struct Cursor {
     pub(crate) offset: Offset,
     /// None for texts in the first version of the format.
     pub(crate) topic: Option<TopicId>,
+    /// Where the read starts in the later partitions. None if it ends with this partition.
+    pub(crate) onward: Option<Start>,
 }
 
 impl Cursor {
@@ -315,6 +331,7 @@ impl Cursor {
             partition: PartitionId::new(partition),
             offset: Offset::new(offset),
             topic,
+            onward: None,
         }
     }
 
@@ -330,9 +347,14 @@ impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let partition = self.partition;
         let offset = self.offset;
-        match self.topic {
-            Some(topic) => write!(f, "c2-{partition}-{offset}-{topic}"),
-            None => write!(f, "c1-{partition}-{offset}"),
+        match (self.topic, self.onward) {
+            (Some(topic), Some(onward)) => {
+                // A cursor has no relative time, so the clock does not matter.
+                let StartPosition { kind, value } = onward.to_wire(0);
+                write!(f, "c3-{partition}-{offset}-{kind}-{value}-{topic}")
+            }
+            (Some(topic), None) => write!(f, "c2-{partition}-{offset}-{topic}"),
+            (None, _) => write!(f, "c1-{partition}-{offset}"),
         }
     }
 }
@@ -342,23 +364,42 @@ impl std::str::FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let parse = || {
-            let (version, place) = text.split_once('-')?;
-            let (partition, offset) = place.split_once('-')?;
-            let (offset, topic) = match version {
-                "c1" => (offset, None),
-                "c2" => {
-                    let (offset, topic) = offset.split_once('-')?;
-                    (offset, Some(topic.parse().ok()?))
-                }
+            // The id of the topic comes last, because it has hyphens itself.
+            let count = if text.starts_with("c3") { 6 } else { 4 };
+            let fields: Vec<_> = text.splitn(count, '-').collect();
+            let (partition, offset, topic, onward) = match *fields.as_slice() {
+                ["c1", partition, offset] => (partition, offset, None, None),
+                ["c2", partition, offset, topic] => (partition, offset, Some(topic), None),
+                ["c3", partition, offset, kind, value, topic] => (
+                    partition,
+                    offset,
+                    Some(topic),
+                    Some(parse_onward(kind, value)?),
+                ),
                 _ => return None,
             };
             Some(Self {
                 partition: PartitionId::new(partition.parse().ok()?),
                 offset: Offset::new(offset.parse().ok()?),
-                topic,
+                topic: topic.map(str::parse).transpose().ok()?,
+                onward,
             })
         };
         parse().ok_or_else(|| format!("`{text}` is not a cursor; pass back `next` of a page"))
+    }
+}
+
+fn parse_onward(kind: &str, value: &str) -> Option<Start> {
+    let position = StartPosition {
+        kind: kind.parse().ok()?,
+        value: value.parse().ok()?,
+    };
+    match WireStart::try_from(position).ok()? {
+        WireStart::Earliest => Some(Start::Earliest),
+        WireStart::Latest => Some(Start::Latest),
+        WireStart::Time(micros) => Some(Start::at_micros(micros)),
+        WireStart::Last(count) => Some(Start::Last(count)),
+        _ => None,
     }
 }
 
@@ -368,11 +409,18 @@ mod tests {
 
     #[test]
     fn cursor_survives_its_text() {
-        for topic in [None, Some(TopicId::new(7))] {
+        let topic = Some(TopicId::new(7));
+        let starts = [
+            Start::Earliest,
+            Start::Latest,
+            Start::at_micros(5),
+            Start::Last(2),
+        ];
+        let of_topics = starts.map(|start| (topic, Some(start)));
+        for (topic, onward) in [(None, None), (topic, None)].into_iter().chain(of_topics) {
             let cursor = Cursor {
-                partition: PartitionId::new(3),
-                offset: Offset::new(u64::MAX),
-                topic,
+                onward,
+                ..Cursor::new(topic, 3, u64::MAX)
             };
             assert_eq!(cursor.to_string().parse(), Ok(cursor));
         }

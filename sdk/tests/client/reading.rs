@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{Client, Cursor, End, ErrorKind, Event, Page, Start};
+use quorate::{Client, Cursor, End, ErrorKind, Event, Message, Page, Start};
 use quorate_tests::now;
 
 use crate::setup::{BrokerFiles, broker_and_client};
@@ -177,4 +177,87 @@ async fn pages_divide_a_large_batch() {
     // With all of the first batch, the page would be full before the second one.
     let rest = client.read("orders").offsets(98..).bytes_max(10_000);
     assert_eq!(numbers(&rest.await.unwrap()), [98, 99, 100]);
+}
+
+/// Creates `orders` with four partitions: the first has 0..10, the third 10..20, the fourth 20..30.
+async fn fill_partitions(client: &Client) {
+    let create = client.admin().create_topic("orders").partitions(4);
+    create.await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    for (partition, numbers) in [(0, 0..10), (2, 10..20), (3, 20..30)] {
+        for n in numbers {
+            let message = Message::new(n.to_string()).partition(partition);
+            producer.send(message).await.unwrap().detach();
+        }
+    }
+    producer.flush().await.unwrap();
+}
+
+/// The records of each page. A later page gets only the text of the cursor, and the limit.
+async fn pages(client: &Client, from: Start, limit: u32) -> Vec<Vec<u32>> {
+    let read = || client.read("orders").limit(limit);
+    let mut page = read().from(from).await.unwrap();
+    let mut pages = vec![numbers(&page)];
+    while let Some(next) = page.next {
+        page = read().set("read.cursor", &next.to_string()).await.unwrap();
+        pages.push(numbers(&page));
+    }
+    pages
+}
+
+#[quorate_tests::test]
+async fn read_without_a_partition_covers_the_topic() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    fill_partitions(&client).await;
+    let all = Vec::from_iter(0..30);
+
+    for limit in [1, 7, 10, 30, 1000] {
+        let expected = Vec::from_iter(all.chunks(limit as usize));
+        assert_eq!(pages(&client, Start::Earliest, limit).await, expected);
+    }
+
+    let one = client.read("orders").partition(2).await.unwrap();
+    assert_eq!((numbers(&one), one.next), (Vec::from_iter(10..20), None));
+}
+
+#[quorate_tests::test]
+async fn cursor_carries_the_start_to_later_partitions() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    fill_partitions(&client).await;
+
+    let pages = pages(&client, Start::Last(2), 3).await;
+
+    assert_eq!(pages, [[8, 9, 18], [19, 28, 29]]);
+}
+
+#[quorate_tests::test]
+async fn size_limits_a_page_of_several_partitions() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    fill_partitions(&client).await;
+    let read = client.read("orders").bytes_max(1);
+
+    let first = read.clone().await.unwrap();
+    let mut all = read.stream();
+
+    assert!(numbers(&first).iter().all(|n| *n < 10));
+    for n in 0..30 {
+        let record = all.next().await.unwrap().unwrap();
+        assert_eq!(record.text(), Some(n.to_string().as_str()));
+    }
+    assert!(all.next().await.is_none());
+}
+
+#[quorate_tests::test]
+async fn offset_is_refused_without_its_partition() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    fill_partitions(&client).await;
+
+    for read in [
+        client.read("orders").offsets(5..),
+        client.read("orders").offsets(..5),
+    ] {
+        let error = read.clone().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
+        assert_eq!(read.partition(3).await.unwrap().records.len(), 5);
+    }
 }
