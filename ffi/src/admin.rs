@@ -129,7 +129,7 @@ pub unsafe extern "C" fn quorate_topic_delete_records(
     arguments.change(|call, topic, out| {
         // SAFETY: guaranteed by the caller.
         let before = unsafe { boundary::text(before, "before") }?;
-        let before: Start = before.parse().map_err(Failure::invalid)?;
+        let before = Start::parse_with_unit(before).map_err(Failure::invalid)?;
         let mut request = call.admin().delete_records(topic, before);
         if let Some(partition) = admin_call::optional_partition(partition)? {
             request = request.partition(partition);

@@ -43,6 +43,7 @@ pub unsafe extern "C" fn quorate_group_reset(
         topic,
         partition: -1,
         start,
+        parse_start: Start::parse_with_unit,
         dry_run,
     };
     // SAFETY: guaranteed by the caller.
@@ -77,6 +78,7 @@ pub unsafe extern "C" fn quorate_group_reset_partition(
         topic,
         partition,
         start,
+        parse_start: Start::parse_with_unit,
         dry_run,
     };
     // SAFETY: guaranteed by the caller.
@@ -113,6 +115,7 @@ pub unsafe extern "C" fn quorate_group_replay(
         topic,
         partition,
         start,
+        parse_start: str::parse,
         dry_run,
     };
     // SAFETY: guaranteed by the caller.
@@ -124,6 +127,8 @@ struct MoveArguments {
     topic: *const c_char,
     partition: i64,
     start: *const c_char,
+    /// A reset gives records up, so its times need a unit.
+    parse_start: fn(&str) -> Result<Start, String>,
     dry_run: i32,
 }
 
@@ -141,6 +146,7 @@ unsafe fn move_group(
         topic,
         partition,
         start,
+        parse_start,
         dry_run,
     } = *wanted;
     // SAFETY: guaranteed by the caller.
@@ -148,7 +154,7 @@ unsafe fn move_group(
     arguments.change(|call, group, out| {
         // SAFETY: guaranteed by the caller.
         let start = unsafe { boundary::text(start, "start") }?;
-        let start: Start = start.parse().map_err(Failure::invalid)?;
+        let start = parse_start(start).map_err(Failure::invalid)?;
         let mut request = begin(&call.admin(), group, start);
         // SAFETY: guaranteed by the caller.
         if let Some(topic) = unsafe { boundary::optional_text(topic, "topic") }? {
