@@ -26,11 +26,15 @@
  *
  * Exit
  *
- * The library closes nothing at exit: call quorate_close, or unsent messages are lost. On Linux it
- * warns of them, if its warnings go to standard error. Every function may be called from an atexit
- * function, and from the destructor of a static object, a thread_local object or a pthread key. In
- * a statically linked program, a function with __attribute__((destructor)) may run too late to
- * connect.
+ * A return from main, and exit, wait up to 5 s until the messages and acknowledgements of all open
+ * clients are confirmed. The library then warns of the rest, but the exit status stays: call
+ * quorate_close to get an error. _exit, abort and a fatal signal do not wait. The wait follows the
+ * program's atexit functions and destructors, so it calls no callback, and what a log function
+ * would get goes to standard error.
+ *
+ * Every function may be called from an atexit function, and from the destructor of a static object,
+ * a thread_local object or a pthread key. In a statically linked program, a function with
+ * __attribute__((destructor)) may run too late to connect.
  *
  * Signals
  *
@@ -166,13 +170,13 @@
 #define QUORATE_VERSION_MAJOR 0
 
 /** See `QUORATE_VERSION_MAJOR`. */
-#define QUORATE_VERSION_MINOR 9
+#define QUORATE_VERSION_MINOR 10
 
 /** See `QUORATE_VERSION_MAJOR`. */
 #define QUORATE_VERSION_PATCH 0
 
 /** `major * 10000 + minor * 100 + patch`. */
-#define QUORATE_VERSION_NUMBER 900
+#define QUORATE_VERSION_NUMBER 1000
 
 /** The ABI version a program was compiled for. Compare it with `quorate_abi_version()`. */
 #define QUORATE_ABI_VERSION 0
@@ -792,8 +796,11 @@ quorate_status_t quorate_connect(const struct quorate_config_t *config,
  * nothing if `client` is NULL.
  * Call it from any thread, but not from a callback.
  *
- * Errors: `QUORATE_E_CLOSED`: the client was closed before. `QUORATE_E_WOULD_BLOCK`: called from a
- * callback; the client is still open.
+ * Errors: `QUORATE_E_CLOSED` with `QUORATE_OUTCOME_UNKNOWN`: a message has no receipt, and no call
+ * or report has said so; the client is freed all the same. If `report` is not NULL, it says so in
+ * place of this error: check its `abandoned`.
+ * `QUORATE_E_CLOSED` with another outcome: the client was closed before.
+ * `QUORATE_E_WOULD_BLOCK`: called from a callback; the client is still open.
  *
  * Preconditions:
  * `report` is NULL or points to memory for a report.
@@ -1161,8 +1168,11 @@ quorate_status_t quorate_producer_flush(struct quorate_producer_t *producer, int
  * `producer` is NULL.
  * Call it from any thread, but not from a callback.
  *
- * Errors: `QUORATE_E_CLOSED`: the producer was closed before. `QUORATE_E_WOULD_BLOCK`: called from
- * a callback; the producer is still open.
+ * Errors: `QUORATE_E_CLOSED` with `QUORATE_OUTCOME_UNKNOWN`: a message has no receipt, and no call
+ * or report has said so; the producer is freed all the same. If `report` is not NULL, it says so
+ * in place of this error: check its `abandoned`.
+ * `QUORATE_E_CLOSED` with another outcome: the producer was closed before.
+ * `QUORATE_E_WOULD_BLOCK`: called from a callback; the producer is still open.
  *
  * Preconditions:
  * `report` is NULL or points to memory for a report.
@@ -1472,11 +1482,13 @@ quorate_status_t quorate_consumer_position(struct quorate_consumer_t *consumer, 
 quorate_status_t quorate_consumer_close(struct quorate_consumer_t *consumer, int32_t timeout_ms);
 
 /**
- * Reads a page of a partition's history. Free the batch with `quorate_batch_free`. If `config` is
- * NULL, the client's `read.*` options apply; otherwise the `read.*` options of `config` override
- * them ("read.partition", "read.from", "read.until", "read.limit", "read.cursor"), and its other
- * sections are ignored. `next_cursor` may be NULL; otherwise it receives the "read.cursor" of the
- * next page, to be freed with `quorate_string_free`, or NULL if this page has reached the end.
+ * Reads a page of a topic's history: one partition after the other, or only "read.partition". An
+ * offset needs that option if the topic has several partitions. Free the batch with
+ * `quorate_batch_free`. If `config` is NULL, the client's `read.*` options apply; otherwise the
+ * `read.*` options of `config` override them ("read.partition", "read.from", "read.until",
+ * "read.limit", "read.cursor"), and its other sections are ignored. `next_cursor` may be NULL;
+ * otherwise it receives the "read.cursor" of the next page, to be freed with
+ * `quorate_string_free`, or NULL if this page has reached the end.
  * Waits for a broker. `client.request_timeout_ms` limits each request, also with a longer
  * `timeout_ms`. Call it from any thread, but not from a callback.
  *

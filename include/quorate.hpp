@@ -4,7 +4,8 @@
 // A failed call throws quorate::error. If there is no buffer space, report or record in time,
 // `try_send`, `poll` and `next` do not throw: their result shows it. Objects may be static or
 // thread_local. The destructors of clients, producers and groups wait at most 5 s for the brokers.
-// They warn of a loss on standard error; `close_checked` waits longer, and throws.
+// They cannot throw, so they warn of a loss on standard error. `close` of a client or a producer
+// throws, as `close_checked` of a group does.
 //
 // What a value owns:
 // - A `message` owns a copy of each std::string, C string and message_id, so it can be made from
@@ -661,16 +662,18 @@ class producer {
     if (status < 0) detail::reported_failures++;
     detail::check(status);
   }
-  // Waits for the results of all messages, and closes. The report counts those without a receipt.
-  quorate_close_report_t close(milliseconds timeout) {
+  // Waits for the results of all messages, and closes. Throws if a message has no receipt and no
+  // earlier call has reported that.
+  quorate_close_report_t close(milliseconds timeout = for_ever) {
     quorate_close_report_t report{0, 0};
     const auto limit = detail::count(timeout);
     detail::check(quorate_producer_close(handle_.release(), limit, &report));
     if (report.abandoned > 0) detail::reported_failures++;
+    detail::check_report(report);
     return report;
   }
-  // As `close`, but throws if a message has no receipt and no earlier call has reported that.
-  void close_checked(milliseconds timeout = for_ever) { detail::check_report(close(timeout)); }
+  // The same as `close`.
+  void close_checked(milliseconds timeout = for_ever) { close(timeout); }
   std::uint64_t in_flight() const noexcept { return quorate_producer_in_flight(handle_.get()); }
   int event_fd() const { return quorate_producer_event_fd(handle_.get()); }
   quorate_producer_t *get() const noexcept { return handle_.get(); }
@@ -1055,15 +1058,17 @@ class client {
     detail::check(quorate_next_event(handle_.get(), detail::count(timeout), &json));
     return detail::taken(json);
   }
-  // Waits for the results of all messages, and closes. The report counts those without a receipt.
-  quorate_close_report_t close(milliseconds timeout) {
+  // Waits for the results of all messages, and closes. Throws if a message has no receipt and no
+  // flush or report has said so, also if its producer is closed or destroyed.
+  quorate_close_report_t close(milliseconds timeout = for_ever) {
     quorate_close_report_t report{0, 0};
     const auto limit = detail::count(timeout);
     detail::check(quorate_close(handle_.release(), limit, &report));
+    detail::check_report(report);
     return report;
   }
-  // As `close`, but throws if a message has no receipt and no earlier call has reported that.
-  void close_checked(milliseconds timeout = for_ever) { detail::check_report(close(timeout)); }
+  // The same as `close`.
+  void close_checked(milliseconds timeout = for_ever) { close(timeout); }
   quorate_client_t *get() const noexcept { return handle_.get(); }
 
  private:

@@ -4,7 +4,7 @@ use std::ffi::c_char;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{CloseReport, ErrorCode, Event, Events, Publish, Receipt};
+use quorate::{CloseReport, ErrorCode, Event, Events, Publish, Receipt, UnreportedResult};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -16,6 +16,7 @@ use crate::abi::{
 use crate::boundary::{Out, Wait};
 use crate::call::Caller;
 use crate::executor::Executor;
+use crate::exit::ExitEntry;
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
 use crate::settings::{CONFIGS, Settings};
@@ -27,6 +28,7 @@ pub(crate) static CLIENTS: Table<quorate_client_t, Client> = Table::new(Kind::Cl
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) sdk: quorate::Client,
+    _exit: ExitEntry,
     pub(crate) closed: CancellationToken,
     pub(crate) events: Arc<Mutex<EventReader>>,
     /// The members of groups that deferred calls are closing. They need the connections.
@@ -45,19 +47,24 @@ pub(crate) struct EventReader {
 }
 
 impl Client {
-    fn new(sdk: quorate::Client, acks_on_next: bool, executor: Arc<Executor>) -> Self {
+    fn new(
+        sdk: quorate::Client,
+        acks_on_next: bool,
+        executor: Arc<Executor>,
+    ) -> Result<Self, Failure> {
         let events = EventReader {
             events: sdk.events(),
             arrived: None,
         };
-        Self {
+        Ok(Self {
+            _exit: ExitEntry::new(&sdk)?,
             sdk,
             closed: CancellationToken::new(),
             events: Arc::new(Mutex::new(events)),
             leaving: TaskTracker::new(),
             acks_on_next,
             executor,
-        }
+        })
     }
 
     /// Waits for the receipt of one message, and writes its report to `out`.
@@ -115,17 +122,22 @@ impl Drop for Client {
     }
 }
 
-/// Writes the result of closing a client or a producer, if the program has asked for it.
-pub(crate) fn write_close_report(
+/// Tells the program of the messages that a client or a producer has lost: in the report if it has
+/// asked for one, and otherwise as an error.
+pub(crate) fn finish_close(
     out: Option<Out<'_, quorate_close_report_t>>,
-    closed: &CloseReport,
-) {
-    if let Some(out) = out {
-        out.set(quorate_close_report_t {
-            flushed: closed.flushed,
-            abandoned: closed.abandoned,
-        });
-    }
+    (report, result): (CloseReport, UnreportedResult),
+) -> Result<(), Failure> {
+    let closed = result.report();
+    let Some(out) = out else {
+        return Ok(closed?);
+    };
+
+    out.set(quorate_close_report_t {
+        flushed: report.flushed,
+        abandoned: report.abandoned,
+    });
+    Ok(())
 }
 
 /// Connects to a cluster and starts the client's thread. Free the client with `quorate_close`. If
@@ -170,8 +182,7 @@ pub unsafe extern "C" fn quorate_connect(
         log::start();
         let executor = Executor::start()?;
         let thread = Arc::clone(&executor);
-        let connecting =
-            async move { Ok::<_, Failure>(Client::new(connector.await?, acks_on_next, thread)) };
+        let connecting = async move { Client::new(connector.await?, acks_on_next, thread) };
         let open = CancellationToken::new();
         caller.wait(&executor, wait, &open, connecting, move |client| {
             out.set(CLIENTS.insert(client?)?);
@@ -190,8 +201,11 @@ pub unsafe extern "C" fn quorate_connect(
 /// nothing if `client` is NULL.
 /// Call it from any thread, but not from a callback.
 ///
-/// Errors: `QUORATE_E_CLOSED`: the client was closed before. `QUORATE_E_WOULD_BLOCK`: called from a
-/// callback; the client is still open.
+/// Errors: `QUORATE_E_CLOSED` with `QUORATE_OUTCOME_UNKNOWN`: a message has no receipt, and no call
+/// or report has said so; the client is freed all the same. If `report` is not NULL, it says so in
+/// place of this error: check its `abandoned`.
+/// `QUORATE_E_CLOSED` with another outcome: the client was closed before.
+/// `QUORATE_E_WOULD_BLOCK`: called from a callback; the client is still open.
 ///
 /// # Safety
 /// `report` is NULL or points to memory for a report.
@@ -214,15 +228,14 @@ pub unsafe extern "C" fn quorate_close(
         let closing = async move {
             client.leaving.close();
             client.leaving.wait().await;
-            let closed = client.sdk.close(wait.limit()).await;
+            let closed = client.sdk.close_unreported(wait.limit()).await;
             client.closed.cancel();
-            closed
+            Ok::<_, Failure>(closed)
         };
         caller
             .uncancellable()
             .wait_to_end(&executor, closing, move |closed| {
-                write_close_report(report, &closed?);
-                Ok(())
+                finish_close(report, closed?)
             })
     })
 }

@@ -475,11 +475,13 @@ pub(crate) fn free_consumer(
     })
 }
 
-/// Reads a page of a partition's history. Free the batch with `quorate_batch_free`. If `config` is
-/// NULL, the client's `read.*` options apply; otherwise the `read.*` options of `config` override
-/// them ("read.partition", "read.from", "read.until", "read.limit", "read.cursor"), and its other
-/// sections are ignored. `next_cursor` may be NULL; otherwise it receives the "read.cursor" of the
-/// next page, to be freed with `quorate_string_free`, or NULL if this page has reached the end.
+/// Reads a page of a topic's history: one partition after the other, or only "read.partition". An
+/// offset needs that option if the topic has several partitions. Free the batch with
+/// `quorate_batch_free`. If `config` is NULL, the client's `read.*` options apply; otherwise the
+/// `read.*` options of `config` override them ("read.partition", "read.from", "read.until",
+/// "read.limit", "read.cursor"), and its other sections are ignored. `next_cursor` may be NULL;
+/// otherwise it receives the "read.cursor" of the next page, to be freed with
+/// `quorate_string_free`, or NULL if this page has reached the end.
 /// Waits for a broker. `client.request_timeout_ms` limits each request, also with a longer
 /// `timeout_ms`. Call it from any thread, but not from a callback.
 ///

@@ -19,7 +19,7 @@ use crate::abi::{
 };
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
-use crate::{failure, status};
+use crate::{failure, status, threads};
 
 /// The maximum number of reports that one invocation of a callback receives.
 const CALLBACK_REPORTS_MAX: usize = 64;
@@ -116,7 +116,9 @@ impl DeliveryReports {
 
 impl ReportSink for DeliveryReports {
     fn batch_ended(&self, report: BatchReport) {
-        if let Some(callback) = self.callback.get() {
+        if let Some(callback) = self.callback.get()
+            && !threads::has_program_ended()
+        {
             return callback.report(&report);
         }
         let mut waiting = self.waiting.lock();

@@ -143,7 +143,6 @@ impl<C, T, const BITS: u32> Table<C, T, BITS> {
     }
 
     /// The objects of this process, except those that are being stored or removed. Never waits.
-    #[cfg(target_os = "linux")]
     pub(crate) fn unlocked_objects(&self) -> impl Iterator<Item = Arc<T>> {
         let slots = self.chunks.iter().filter_map(OnceLock::get).flatten();
         slots

@@ -23,8 +23,7 @@ mod delivery_reports;
 mod event_fd;
 pub mod events;
 mod executor;
-#[cfg(target_os = "linux")]
-mod exit;
+pub mod exit;
 pub mod failure;
 pub mod fork;
 pub mod group;

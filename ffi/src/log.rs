@@ -23,7 +23,7 @@ use crate::abi::{
     quorate_status_t,
 };
 use crate::failure::Failure;
-use crate::{boundary, log_limit, standard_error};
+use crate::{boundary, log_limit, standard_error, threads};
 
 /// The variable with the level for stderr: `off`, `error`, `warn`, `info`, `debug` or `trace`.
 const VARIABLE: &str = "QUORATE_LOG";
@@ -84,16 +84,9 @@ pub(crate) fn start() {
     });
 }
 
-/// Whether warnings go to stderr, which still works when the program's objects are destroyed.
-#[cfg(target_os = "linux")]
-pub(crate) fn goes_to_stderr() -> bool {
-    OUTPUT
-        .try_read_recursive()
-        .is_some_and(|output| match output.sink {
-            Sink::Warnings => WARNING_FD.load(Ordering::Acquire) < 0,
-            Sink::Stderr => true,
-            Sink::Nowhere | Sink::Function(..) => false,
-        })
+/// Sends further warnings to stderr, because the reader of the descriptor has ended.
+pub(crate) fn forget_warning_fd() {
+    WARNING_FD.store(-1, Ordering::Release);
 }
 
 /// Installs the subscriber, and makes `tracing` read the level again.
@@ -174,6 +167,11 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
             let target = metadata.target();
             // If stderr is closed, the message is lost: there is nowhere else to report that.
             let _ = writeln!(std::io::stderr(), "{level} {target}: {text}");
+        }
+        Sink::Function(..) if threads::has_program_ended() => {
+            if *metadata.level() <= Level::WARN {
+                write_warning(metadata, &text);
+            }
         }
         Sink::Function(function, context) => {
             let plain = |text: String| CString::new(text.replace('\0', " ")).unwrap_or_default();

@@ -12,7 +12,7 @@ use crate::abi::{
     quorate_message_t, quorate_producer_t, quorate_status_t,
 };
 use crate::boundary::{Out, Wait, guard};
-use crate::client::{CLIENTS, Client, write_close_report};
+use crate::client::{CLIENTS, Client, finish_close};
 use crate::delivery_reports::{DeliveryReports, Function};
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
@@ -423,8 +423,11 @@ pub extern "C" fn quorate_producer_flush(
 /// `producer` is NULL.
 /// Call it from any thread, but not from a callback.
 ///
-/// Errors: `QUORATE_E_CLOSED`: the producer was closed before. `QUORATE_E_WOULD_BLOCK`: called from
-/// a callback; the producer is still open.
+/// Errors: `QUORATE_E_CLOSED` with `QUORATE_OUTCOME_UNKNOWN`: a message has no receipt, and no call
+/// or report has said so; the producer is freed all the same. If `report` is not NULL, it says so
+/// in place of this error: check its `abandoned`.
+/// `QUORATE_E_CLOSED` with another outcome: the producer was closed before.
+/// `QUORATE_E_WOULD_BLOCK`: called from a callback; the producer is still open.
 ///
 /// # Safety
 /// `report` is NULL or points to memory for a report.
@@ -446,15 +449,14 @@ pub unsafe extern "C" fn quorate_producer_close(
         let producer = PRODUCERS.remove(producer)?;
         let sdk = producer.sdk.for_current_caller();
         let closing = async move {
-            let closed = sdk.close_within(wait.limit()).await;
+            let closed = sdk.close_unreported(wait.limit()).await;
             producer.closed.cancel();
-            closed
+            Ok::<_, Failure>(closed)
         };
         caller
             .uncancellable()
             .wait_to_end(&executor, closing, move |closed| {
-                write_close_report(report, &closed?);
-                Ok(())
+                finish_close(report, closed?)
             })
     })
 }

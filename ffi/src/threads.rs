@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::io;
 use std::mem::MaybeUninit;
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Builder, JoinHandle};
 
 /// Signals that a thread's own instruction causes. If they were blocked, the kernel would end the
@@ -44,6 +44,17 @@ pub(crate) fn owner() -> Option<ExecutorId> {
 
 pub(crate) fn set_owner(owner: Option<ExecutorId>) {
     OWNER.set(owner);
+}
+
+static HAS_PROGRAM_ENDED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn note_end_of_program() {
+    HAS_PROGRAM_ENDED.store(true, Ordering::Release);
+}
+
+/// Whether the program's objects are destroyed, so that none of its functions may be called.
+pub(crate) fn has_program_ended() -> bool {
+    HAS_PROGRAM_ENDED.load(Ordering::Acquire)
 }
 
 /// Starts the thread of an executor.

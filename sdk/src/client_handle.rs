@@ -27,9 +27,11 @@ pub(crate) struct ClientHandle {
 
 impl ClientHandle {
     pub(crate) fn new(core: Arc<Core>) -> Arc<Self> {
+        let producers = ProducerRegistry::default();
+        core.exit.add(producers.failures());
         Arc::new(Self {
             core,
-            producers: Mutex::default(),
+            producers: Mutex::new(producers),
             issued_positions: Mutex::default(),
             owner: None,
         })
@@ -111,15 +113,15 @@ impl ProducerOwner for ClientHandle {
 }
 
 impl Drop for ClientHandle {
-    /// Does not block: a task sends the accepted messages, then ends the client.
+    /// A task sends the accepted messages, then ends the client.
     fn drop(&mut self) {
         let core = Arc::clone(&self.core);
         if core.cancel.is_cancelled() {
             // `Client::close` has ended it.
             return;
         }
-        if let Some(warning) = core.exit_warning.as_ref().filter(|_| self.owner.is_none()) {
-            warning.note_dropped_client();
+        if self.owner.is_none() && core.executor.is_client_thread() {
+            core.exit.note_dropped_client();
         }
 
         let unanswered = Unanswered::close(&self.producers);

@@ -262,6 +262,7 @@ impl Ask {
             is_sent = true;
             Publish::new(requester.handle.clone(), &topic, message)
                 .timeout(self.timeout)
+                .within_call()
                 .await?;
             replies.wait_for(reply).await
         };

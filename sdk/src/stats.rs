@@ -57,7 +57,8 @@ pub struct CloseReport {
     /// Messages that got their receipt.
     pub flushed: u64,
     /// Messages that failed or whose outcome is unknown. Includes earlier ones whose error no
-    /// delivery and no `flush` has returned. Closing again counts those again.
+    /// delivery and no `flush` has returned. Closing again counts those again. A close that
+    /// succeeds has such messages only if the application has been told of them.
     pub abandoned: u64,
 }
 

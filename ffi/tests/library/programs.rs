@@ -67,8 +67,7 @@ fn losses_reach_stderr_unless_that_is_turned_off() {
     for (way, level, lines) in [
         ("flush", "", 0),
         ("atexit", "", 0),
-        ("exit", "", usize::from(cfg!(target_os = "linux"))),
-        ("exit", "off", 0),
+        ("exit", "", 0),
         ("expire", "", 5),
         ("expire", "warn", 6),
         ("silent", "", 0),
@@ -81,6 +80,12 @@ fn losses_reach_stderr_unless_that_is_turned_off() {
         assert_eq!(said.lines().count(), lines, "{way} {level}: {said}");
         assert_eq!(said.matches("not delivered").count(), lines, "{said}");
     }
+}
+
+#[quorate_tests::test]
+fn exit_waits_and_close_fails_after_a_loss() {
+    // Plain, because the program exits with open handles.
+    run_program("ending", &[]);
 }
 
 #[quorate_tests::test]

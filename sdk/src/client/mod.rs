@@ -10,9 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{join, join_all};
 use quorate_net::memory::MemoryPermit;
 
 use crate::admin::Admin;
+use crate::caller::UnreportedResult;
 use crate::client_handle::ClientHandle;
 use crate::config::{Hosting, OpenLockFile, Options};
 use crate::connection::Environment;
@@ -33,6 +36,7 @@ use crate::requester;
 use crate::requester::OpenRequester;
 use crate::routing::broker_link::BrokerLink;
 use crate::runtime::any_executor::on_any_executor;
+use crate::runtime::exit::{EXIT_WAIT_MAX, block_within};
 use crate::runtime::timers::Timers;
 use crate::spool::OpenSpool;
 use crate::stats::{CloseReport, LinkStats, Stats};
@@ -40,14 +44,9 @@ use crate::stats::{CloseReport, LinkStats, Stats};
 /// A connection to a cluster. Clones share it. It closes when the last clone and the last of its
 /// producers and subscriptions are dropped.
 ///
-/// Dropping a client does not block. Messages that `send` accepted are still sent within their
-/// delivery timeout, as long as the process runs: await [`Client::close`] before it exits. Each
-/// message that fails is reported by an
-/// [`Event::DeliveryFailed`](crate::Event::DeliveryFailed) and in the log.
-///
-/// If the tokio runtime that opened a client ends while messages or acknowledgements are
-/// unconfirmed, the client logs a warning and continues to send them. A client that was opened
-/// outside a runtime warns when it is dropped. `std::process::exit` gives no warning.
+/// Await [`Client::close`] to learn whether every message is stored. A dropped client still sends
+/// the messages that `send` accepted, within their delivery timeout. Each message that fails is
+/// reported by an [`Event::DeliveryFailed`](crate::Event::DeliveryFailed) and in the log.
 ///
 /// ```no_run
 /// # async fn start() -> quorate::Result<()> {
@@ -57,6 +56,18 @@ use crate::stats::{CloseReport, LinkStats, Stats};
 /// println!("{}/{} {:?}", receipt.topic, receipt.partition, receipt.offset);
 /// # Ok(()) }
 /// ```
+///
+/// # The end of the program
+///
+/// A program that ends without a close waits up to 5 s for each client that has unconfirmed
+/// messages or acknowledgements. It logs what is unconfirmed then, or prints it on standard error
+/// if no subscriber takes warnings. The wait closes nothing, and it happens:
+///
+/// * when a tokio runtime ends that has opened or dropped the client, as at the end of
+///   `#[tokio::main]`;
+/// * when the client is dropped outside a tokio runtime. Inside one, a drop never blocks.
+///
+/// `std::process::exit` runs no destructors, and so does not wait.
 ///
 /// # The background thread
 ///
@@ -126,6 +137,10 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
+    /// How long an exit waits for the brokers.
+    #[doc(hidden)]
+    pub const EXIT_WAIT_MAX: Duration = EXIT_WAIT_MAX;
+
     /// Connects to these servers, such as `quorate://a:4747,b:4747`. Other options are read from
     /// the environment. Its `client.tunnel` is used only if a broker behind that tunnel advertises
     /// one of these servers.
@@ -298,7 +313,7 @@ impl Client {
         OpenTable::new(&self.handle, topic)
     }
 
-    /// Reads a page of a partition's history. Await the returned builder.
+    /// Reads a page of a topic's history, or of one partition's. Await the returned builder.
     pub fn read(&self, topic: &str) -> Read {
         Read::new(&self.handle, topic)
     }
@@ -394,8 +409,18 @@ impl Client {
     /// and the connections stay open until the client is dropped.
     ///
     /// # Errors
-    /// None at present. The report counts the messages that failed.
+    /// [`Closed`](crate::ErrorKind::Closed), with the number of messages and a cause: a message has
+    /// no receipt, and no delivery, report, flush or earlier close has said so. The client is
+    /// closed all the same.
     pub async fn close(&self, timeout: Duration) -> Result<CloseReport> {
+        let (report, result) = self.close_unreported(timeout).await;
+        result.report().map(|()| report)
+    }
+
+    /// Like [`Self::close`], also if this future is dropped, for a binding whose program may not
+    /// get the result.
+    #[doc(hidden)]
+    pub async fn close_unreported(&self, timeout: Duration) -> (CloseReport, UnreportedResult) {
         let core = &self.handle.core;
         let producers = &self.handle.producers;
         let began = core.clock.monotonic();
@@ -423,7 +448,31 @@ impl Client {
         }
         core.end().await;
         core.events.close();
-        Ok(unanswered.report())
+        (unanswered.report(), unanswered.into_result())
+    }
+
+    /// For the C library, at the exit of the process: blocks at most `limit` until the messages and
+    /// answers of these clients are confirmed, and logs the rest. Returns whether all are.
+    #[doc(hidden)]
+    pub fn wait_before_exit(clients: &[Self], limit: Duration) -> bool {
+        let confirmations = clients.iter().map(|client| {
+            let exit = &client.handle.core.exit;
+            let acceptance = client.handle.producers.lock().acceptance();
+            join(
+                exit.confirmation(),
+                acceptance.then(|()| exit.confirmation()),
+            )
+        });
+        if block_within(limit, join_all(confirmations).map(drop)) {
+            return true;
+        }
+
+        for client in clients {
+            let mut losses = client.handle.core.exit.losses();
+            losses.messages += client.handle.producers.lock().unaccepted_calls();
+            losses.log();
+        }
+        false
     }
 }
 

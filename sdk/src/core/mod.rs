@@ -32,7 +32,7 @@ use crate::pool::{Pool, own_task};
 use crate::record::expiry::Expiry;
 use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
-use crate::runtime::exit_warning::ExitWarning;
+use crate::runtime::exit::ExitWait;
 use crate::runtime::random::{random, random_id};
 use crate::runtime::timers::Timers;
 use crate::stats::Counters;
@@ -73,8 +73,7 @@ pub(crate) struct Core {
     pub(crate) executor: ClientRuntime,
     /// The runtime in which the program opened the client.
     pub(crate) opener: Option<Handle>,
-    /// None on a runtime of the program, whose end fails and logs everything that is unconfirmed.
-    pub(crate) exit_warning: Option<Arc<ExitWarning>>,
+    pub(crate) exit: Arc<ExitWait>,
     /// Whether consumers yield by elapsed time. The simulator must not depend on real time, and the
     /// C library takes a pending poll to mean that there is no record.
     pub(crate) consumers_yield: bool,
@@ -190,9 +189,12 @@ impl Core {
         );
 
         let opener = Handle::try_current().ok();
-        let exit_warning = executor
-            .is_client_thread()
-            .then(|| ExitWarning::start(opener.as_ref(), cancel.clone()));
+        let exit = ExitWait::new(cancel.clone());
+        // A client on a runtime of the program ends with it, and logs what is unconfirmed.
+        if let Some(opener) = opener.as_ref().filter(|_| executor.is_client_thread()) {
+            exit.watch(opener);
+        }
+
         let pool = Arc::new(Pool::new(
             dialer,
             options.client.clone(),
@@ -217,7 +219,7 @@ impl Core {
             tracker,
             executor,
             opener,
-            exit_warning,
+            exit,
             consumers_yield,
             members: TaskTracker::new(),
             closing: CancellationToken::new(),

@@ -230,9 +230,7 @@ impl JoinGroup {
             state.guard.is_forwarding = self.is_forwarding;
             state.guard.is_shared = self.stores_leases && self.worker.is_none();
         }
-        if let Some(warning) = &core.exit_warning {
-            warning.add(&assigned);
-        }
+        core.exit.add(&assigned);
 
         let cancel = CancellationToken::new();
         let leave = CancellationToken::new();

@@ -2,13 +2,13 @@
 
 #[cfg(feature = "json")]
 mod json;
+mod mistakes;
 
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER, MessageId, Offset, PublishHeader};
 
-use crate::error::{Error, Result};
 use crate::record::Record;
 
 /// A message to publish: a value, and optionally a key, headers, an id, a partition and a time.
@@ -135,6 +135,9 @@ impl Message {
     /// Sets an id that detects duplicates. If the topic has stored a message with the same id
     /// within its deduplication window, the new one is not stored, and its receipt has the offset
     /// of the first.
+    ///
+    /// Producers and spools refuse the id of an empty name, which a missing field would give to
+    /// many messages.
     #[must_use]
     pub fn id(mut self, id: MessageId) -> Self {
         self.id = Some(id);
@@ -171,7 +174,8 @@ impl Message {
     /// wait in a group with the order `key`.
     ///
     /// A producer refuses the message if its delay is longer than the topic's retention time. A
-    /// spool does not check that.
+    /// spool does not check that. Both refuse a message that expires before it is due, or is due
+    /// in more than fifty years.
     #[must_use]
     pub fn deliver_at(self, time: SystemTime) -> Self {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
@@ -281,37 +285,7 @@ pub struct MessageRef<'a> {
     pub timestamp_us: Option<u64>,
 }
 
-/// What is wrong with the value of a header that must be a Unix time in microseconds.
-fn time_problem(value: &[u8]) -> Option<&'static str> {
-    // As microseconds, the first two ranges are before 1974, and the last one is after the year
-    // 30,000.
-    match std::str::from_utf8(value).map(str::parse::<u64>) {
-        Ok(Ok(1_000_000_000..100_000_000_000)) => Some("seems to be in seconds"),
-        Ok(Ok(100_000_000_000..100_000_000_000_000)) => Some("seems to be in milliseconds"),
-        Ok(Ok(1_000_000_000_000_000_000..5_000_000_000_000_000_000)) => {
-            Some("seems to be in nanoseconds")
-        }
-        Ok(Ok(_)) => None,
-        _ => Some("is not a whole number"),
-    }
-}
-
 impl MessageRef<'_> {
-    /// Refuses a time of expiry or delivery that readers would ignore or misread.
-    #[inline]
-    pub(crate) fn check_times(&self) -> Result<()> {
-        for (name, value) in self.headers {
-            if matches!(*name, EXPIRES_HEADER | DELIVER_AT_HEADER)
-                && let Some(problem) = value.and_then(time_problem)
-            {
-                return Err(Error::invalid(format!(
-                    "the header {name} {problem}: write the Unix time in microseconds, such as 1800000000000000"
-                )));
-            }
-        }
-        Ok(())
-    }
-
     /// An upper limit for the bytes that this message takes in a batch.
     #[inline]
     pub(crate) fn cost(&self) -> usize {
@@ -363,28 +337,5 @@ mod tests {
         let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_micros(7);
         let own = |message: Message| message.expires_at(time).deliver_at(time).headers;
         assert_eq!(own(forwarded), own(Message::empty()));
-    }
-
-    #[test]
-    fn time_header_in_another_unit_is_refused() {
-        for name in [EXPIRES_HEADER, DELIVER_AT_HEADER] {
-            let check = |value| {
-                let message = Message::empty().header(name, value);
-                message.with_ref(|message| message.check_times())
-            };
-            for (value, problem) in [
-                ("1800000000", "in seconds"),
-                ("1800000000000", "in milliseconds"),
-                ("1800000000000000000", "in nanoseconds"),
-                ("1800000000000000.0", "whole number"),
-                ("2027-01-15T08:00:00Z", "whole number"),
-            ] {
-                let refused = check(value).unwrap_err().to_string();
-                assert!(refused.contains(name) && refused.contains(problem));
-            }
-            for value in ["0", "1800000000000000", "9223372036854775807"] {
-                assert!(check(value).is_ok(), "{value}");
-            }
-        }
     }
 }

@@ -35,15 +35,15 @@ impl Producer {
     /// those of duplicates. If it knows only some, nothing is stored, and the deliveries fail with
     /// [`PartialDuplicate`](crate::ErrorKind::PartialDuplicate).
     ///
-    /// Each partition has its own ids, so give a batch with ids a key or a partition. Otherwise its
-    /// first id chooses the partition, the same ids in another order are stored again, and the
-    /// producer logs a warning once.
+    /// Each partition has its own ids. So if the topic has several, a batch with several ids needs
+    /// a key or a partition.
     ///
     /// Cancel-safe: if this future is dropped before it is ready, no message is sent.
     ///
     /// # Errors
     /// As for [`Self::send`]; or the batch is empty, is too large, spans partitions, repeats an id,
-    /// has ids for only some messages, or has another condition. No message was accepted.
+    /// has ids for only some messages or no partition for them, or has another condition. No
+    /// message was accepted.
     pub async fn send_atomic(
         &self,
         messages: impl IntoIterator<Item = Message>,
@@ -191,7 +191,8 @@ impl AtomicBatch {
         }
         shared.check_condition(first, required.is_some())?;
         if required.is_none() && ids.len() > 1 {
-            shared.warnings.note_unplaced_ids(&shared.topic);
+            let problem = "has ids but no key or partition, so another partition could store the same ids again";
+            return Err(refusal(shared, problem).with_help("give it a key or a partition"));
         }
 
         Ok(Self {

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
@@ -176,8 +177,20 @@ struct BatchProgress {
     wakers: Vec<Option<Waker>>,
     callers: BatchCallers,
     failure: Option<Box<BatchFailure>>,
+    /// The messages whose call has returned an error before they had a result.
+    reported: Vec<RangeInclusive<u32>>,
     /// The spans of the messages without a result, each with the index of its message.
     spans: Vec<(u32, ClientSpan)>,
+}
+
+impl BatchProgress {
+    fn count_reported(&mut self) {
+        if let Some(failure) = &mut self.failure {
+            for index in self.reported.drain(..).flatten() {
+                failure.mark_read(index as usize);
+            }
+        }
+    }
 }
 
 impl BatchState {
@@ -206,7 +219,16 @@ impl BatchState {
 
     /// Must precede [`Self::settle`], so that no error is read without being noted.
     pub(super) fn set_failure(&self, failure: BatchFailure) {
-        self.progress.lock().failure = Some(Box::new(failure));
+        let mut progress = self.progress.lock();
+        progress.failure = Some(Box::new(failure));
+        progress.count_reported();
+    }
+
+    /// Counts an earlier or later failure of these messages as read.
+    pub(super) fn mark_reported(&self, indexes: RangeInclusive<u32>) {
+        let mut progress = self.progress.lock();
+        progress.reported.push(indexes);
+        progress.count_reported();
     }
 
     /// Stores the result, wakes the deliveries, and reports to the sink. Later results are ignored.

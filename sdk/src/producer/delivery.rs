@@ -46,9 +46,8 @@ impl Delivery {
         Self::new(state, 0)
     }
 
-    /// Drops the receipt. The message is still sent; a failure is returned by `flush` or counted by
-    /// `close`, and is published as
-    /// [`Event::DeliveryFailed`](crate::Event::DeliveryFailed).
+    /// Drops the receipt. The message is still sent; a failure is returned by `flush` or `close`,
+    /// and is published as [`Event::DeliveryFailed`](crate::Event::DeliveryFailed).
     pub fn detach(self) {
         drop(self);
     }
@@ -79,6 +78,17 @@ impl Delivery {
     /// meaning.
     pub(super) fn batch_delivery(&self) -> Self {
         Self::new(Arc::clone(&self.state), u32::MAX)
+    }
+
+    /// For a call that fails without the result of this message. It has told the application, so a
+    /// close must not fail for the message.
+    pub(super) fn mark_reported(&self) {
+        self.mark_reported_through(self);
+    }
+
+    /// Like [`Self::mark_reported`], for the messages up to `last` in the same batch.
+    pub(super) fn mark_reported_through(&self, last: &Self) {
+        self.state.mark_reported(self.index..=last.index);
     }
 
     pub(super) fn is_in_batch_of(&self, other: &Self) -> bool {

@@ -3,15 +3,20 @@
 //! Failed messages are numbered, so "told of all up to here" is a count. A flush fails for two
 //! reasons: a message of its caller has failed, which only a flush of that caller clears; or any
 //! message has failed that its handle has not cleared, which covers messages sent by other tasks.
+//!
+//! A failed message is a *loss* until a delivery, a report, a flush or a close has returned its
+//! error to anybody. A close fails for the losses of its producer or client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::{ErrorCode, Outcome};
 
 use crate::caller::{CallerId, CallerMap};
 use crate::error::{Error, Result};
+use crate::runtime::exit::{ExitLosses, UnconfirmedWork};
 
 /// The time between two warnings of one producer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -39,11 +44,49 @@ impl BatchCallers {
     }
 }
 
+/// Failed messages of which the application has not been told.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    messages: u64,
+    /// The first error since there was no loss.
+    cause: Option<Error>,
+}
+
+impl Losses {
+    pub(super) fn add(&mut self, messages: u64, error: &Error) {
+        if self.messages == 0 {
+            self.cause = Some(error.clone());
+        }
+        self.messages += messages;
+    }
+
+    /// Returns how many were removed. That is less if a close has taken them before.
+    fn remove(&mut self, messages: u64) -> u64 {
+        let removed = messages.min(self.messages);
+        self.messages -= removed;
+        removed
+    }
+
+    /// The result of a close.
+    pub(super) fn into_result(self) -> Result<()> {
+        let text = match self.messages {
+            0 => return Ok(()),
+            1 => "closed with 1 message that has no receipt".to_owned(),
+            messages => format!("closed with {messages} messages that have no receipt"),
+        };
+        Err(Error::new(ErrorCode::CLOSED, text)
+            .because(self.cause)
+            .with_outcome(Outcome::Unknown)
+            .with_help("some may be stored, so send them again with the same ids"))
+    }
+}
+
 /// The failed messages of all producers of a client, including dropped ones.
 #[derive(Debug, Default)]
 pub(super) struct FailureTotals {
     failed: AtomicU64,
     read: AtomicU64,
+    losses: Mutex<Losses>,
 }
 
 impl FailureTotals {
@@ -54,6 +97,21 @@ impl FailureTotals {
     /// How many of them a delivery, a report or a flush has returned.
     pub(super) fn read(&self) -> u64 {
         self.read.load(Ordering::SeqCst)
+    }
+
+    fn lost(&self) -> u64 {
+        self.losses.lock().messages
+    }
+
+    /// For a close of the client, which tells the application of them.
+    pub(super) fn take_losses(&self) -> Losses {
+        std::mem::take(&mut self.losses.lock())
+    }
+}
+
+impl UnconfirmedWork for FailureTotals {
+    fn add_to(&self, losses: &mut ExitLosses) {
+        losses.failed += self.lost();
     }
 }
 
@@ -91,6 +149,9 @@ struct FailureState {
     /// The first error since a flush returned one; if there is none, the one that it returned.
     first: Option<Error>,
     callers: CallerMap<OwnFailure>,
+    losses: Losses,
+    /// How many had failed when a flush or a close last took the losses.
+    told: u64,
     next_warning: Duration,
     /// The messages for the next warning, and the last error among them.
     unlogged: Option<(u64, Error)>,
@@ -128,6 +189,8 @@ impl FailureLog {
         let number = state.failed;
         state.failed += messages;
         self.totals.failed.fetch_add(messages, Ordering::SeqCst);
+        state.losses.add(messages, &error);
+        self.totals.losses.lock().add(messages, &error);
         if number == state.returned {
             state.first = Some(error.clone());
         }
@@ -182,7 +245,20 @@ impl FailureLog {
         state.read = failed;
         state.returned = failed;
         mark.returned = failed;
+        self.take_losses(&mut state);
         Err(error)
+    }
+
+    /// The result of a close, which must return it without another await.
+    pub(super) fn end_close(&self) -> Result<()> {
+        self.take_losses(&mut self.state.lock()).into_result()
+    }
+
+    fn take_losses(&self, state: &mut FailureState) -> Losses {
+        state.told = state.failed;
+        let mut losses = std::mem::take(&mut state.losses);
+        losses.messages = self.totals.losses.lock().remove(losses.messages);
+        losses
     }
 
     /// How many failures the report of a `close` leaves out. The flush of another caller or handle
@@ -227,7 +303,8 @@ impl BatchFailure {
         if self.is_read.len() <= index {
             self.is_read.resize(index + 1, false);
         }
-        if !std::mem::replace(&mut self.is_read[index], true) {
+        // A range of indexes may include duplicates, which have left the batch before it failed.
+        if !std::mem::replace(&mut self.is_read[index], true) && self.unread > 0 {
             self.count_as_read(1);
         }
     }
@@ -238,6 +315,10 @@ impl BatchFailure {
         if self.number >= state.returned {
             state.read += messages;
             self.log.totals.read.fetch_add(messages, Ordering::SeqCst);
+        }
+        if self.number >= state.told {
+            state.losses.remove(messages);
+            self.log.totals.losses.lock().remove(messages);
         }
     }
 
@@ -323,6 +404,20 @@ mod tests {
             state.unlogged.as_ref().map(|(messages, _)| *messages)
         });
         assert_eq!(waiting, [None, Some(1), Some(2), None]);
+    }
+
+    #[test]
+    fn error_that_is_read_after_a_close_hides_no_other_loss() {
+        let totals = Arc::<FailureTotals>::default();
+        let [closed, open] = [(); 2].map(|()| FailureLog::new(Arc::clone(&totals), true));
+        let error = Error::closed("client");
+        let mut failure = closed.record(BatchCallers::default(), 1, error, Duration::ZERO);
+        fail(&open, 0, Duration::ZERO);
+
+        closed.end_close().unwrap_err();
+        failure.mark_read(0);
+
+        assert_eq!(totals.lost(), 1);
     }
 
     #[test]

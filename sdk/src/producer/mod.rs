@@ -25,7 +25,6 @@ mod shared;
 mod stream;
 mod unaccepted;
 mod unanswered;
-mod warnings;
 mod window;
 
 pub(crate) use compressor::Compressor;
@@ -60,8 +59,7 @@ use crate::telemetry::{ClientSpan, is_traced};
 
 /// Publishes to one topic, in order. Clones share the order, the buffers and the identity.
 ///
-/// Dropping a producer does not block: messages that it accepted are still sent, as for
-/// [`crate::Client`].
+/// The messages that a dropped producer has accepted are still sent, as for [`crate::Client`].
 ///
 /// ```no_run
 /// # async fn publish(client: quorate::Client) -> quorate::Result<()> {
@@ -383,22 +381,29 @@ impl Producer {
     /// If this future is dropped, the producer stays closed and accepted messages are still sent.
     ///
     /// # Errors
-    /// None at present. The report counts the messages that failed.
+    /// As for [`Self::close`].
     pub async fn close_within(&self, limit: Duration) -> Result<CloseReport> {
+        let (report, result) = self.close_unreported(limit).await;
+        result.report().map(|()| report)
+    }
+
+    /// Like [`Self::close_within`], for a binding whose program may not get the result. If this
+    /// future is dropped, the producer stays closed and accepted messages are still sent.
+    #[doc(hidden)]
+    pub async fn close_unreported(&self, limit: Duration) -> (CloseReport, UnreportedResult) {
+        let context = &self.shared.context;
         let before = self.known_results();
-        if self
-            .shared
-            .context
-            .core
-            .executor
-            .timeout(limit, self.close())
-            .await
-            .is_err()
-        {
-            self.shared.context.cancel.cancel();
-            self.close().await?;
+        self.shared.close();
+
+        let results = self.shared.wait_for_results();
+        if context.core.executor.timeout(limit, results).await.is_err() {
+            context.cancel.cancel();
+            self.shared.wait_for_results().await;
         }
-        Ok(self.results_since(before))
+
+        let failures = Arc::clone(&context.failures);
+        let result = UnreportedResult::new(move || failures.end_close());
+        (self.results_since(before), result)
     }
 
     /// Refuses new messages, and waits until every accepted message has a result. May be called
@@ -407,11 +412,14 @@ impl Producer {
     /// If this future is dropped, the producer stays closed and accepted messages are still sent.
     ///
     /// # Errors
-    /// None at present. The report counts the messages that failed.
+    /// [`Closed`](crate::ErrorKind::Closed), with the number of messages and a cause: a message has
+    /// no receipt, and no delivery, report, flush or earlier close has said so. The producer is
+    /// closed all the same.
     pub async fn close(&self) -> Result<CloseReport> {
         let before = self.known_results();
         self.shared.close();
         self.shared.wait_for_results().await;
+        self.shared.context.failures.end_close()?;
         Ok(self.results_since(before))
     }
 

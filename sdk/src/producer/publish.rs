@@ -15,7 +15,7 @@ use crate::error::{Error, Result, in_topic};
 use crate::message::Message;
 use crate::producer::lane::maybe_stored;
 use crate::producer::registry::ProducerOwner;
-use crate::producer::{Producer, ProducerBuilder};
+use crate::producer::{Delivery, Producer, ProducerBuilder};
 use crate::record::Receipt;
 use crate::record::level::AckLevel;
 use crate::runtime::any_executor::on_any_executor;
@@ -38,6 +38,7 @@ pub struct Publish {
     message: Message,
     ack: Option<AckLevel>,
     timeout: Option<Duration>,
+    is_part_of_call: bool,
 }
 
 impl fmt::Debug for Publish {
@@ -59,7 +60,14 @@ impl Publish {
             topic: topic.to_owned(),
             message,
             timeout: None,
+            is_part_of_call: false,
         }
+    }
+
+    /// For a call that fails if it drops this one, so that a close need not fail for the message.
+    pub(crate) fn within_call(mut self) -> Self {
+        self.is_part_of_call = true;
+        self
     }
 
     /// The level to wait for. Without it, the level of the topic is used.
@@ -122,7 +130,7 @@ impl Publish {
         let default = self.owner.core().options.producer.delivery_timeout;
         let chosen = self.timeout.or(default);
         let timeout = chosen.unwrap_or(ProducerOptions::DELIVERY_TIMEOUT);
-        let mut accepted = false;
+        let mut accepted = None;
         let publishing = self.send(chosen, &mut accepted);
         // The delivery has the same timeout. Its error arrives a little later and is more specific
         // than this one.
@@ -138,7 +146,11 @@ impl Publish {
         else {
             let message = format!("{}: no receipt within {timeout:?}", self.topic);
             let error = Error::new(ErrorCode::TIMEOUT, message);
-            return Err(if accepted { maybe_stored(error) } else { error });
+            let Some(delivery) = accepted else {
+                return Err(error);
+            };
+            delivery.mark_reported();
+            return Err(maybe_stored(error));
         };
         published
     }
@@ -164,10 +176,14 @@ impl Publish {
     }
 
     /// Sends the message and waits for its receipt. Sets `accepted` if a producer has accepted it.
-    async fn send(&self, timeout: Option<Duration>, accepted: &mut bool) -> Result<Receipt> {
+    async fn send(
+        &self,
+        timeout: Option<Duration>,
+        accepted: &mut Option<Delivery>,
+    ) -> Result<Receipt> {
         let mut topics = 1;
         loop {
-            *accepted = false;
+            *accepted = None;
             let not_applied = |error: Error| error.with_outcome(Outcome::NotApplied);
             let call = self.owner.producers().lock().unaccepted.begin()?;
             let turn = self.turn().await.map_err(not_applied)?;
@@ -175,15 +191,18 @@ impl Publish {
             let producer = producer.map_err(not_applied)?;
             let sent = producer.send_within(&self.message, timeout).await;
             drop(turn);
-            *accepted = sent.is_ok();
-            if *accepted {
-                call.accepted_by(&producer.shared);
-            } else {
-                drop(call);
-            }
             let published = match sent {
-                Ok(delivery) => delivery.await,
-                Err(error) => Err(error),
+                Ok(delivery) => {
+                    call.accepted_by(&producer.shared);
+                    if self.is_part_of_call {
+                        delivery.mark_reported();
+                    }
+                    accepted.insert(delivery).await
+                }
+                Err(error) => {
+                    drop(call);
+                    Err(error)
+                }
             };
             match published {
                 Err(error) if is_outdated(&error) && topics < TOPICS_MAX => {

@@ -10,6 +10,7 @@ use crate::producer::kept::KeptProducers;
 use crate::producer::shared::{LaneRegistry, Shared};
 use crate::producer::unaccepted::Unaccepted;
 use crate::record::level::AckLevel;
+use crate::runtime::exit::UnconfirmedWork;
 use crate::runtime::weak_list::WeakList;
 
 /// The client that a producer belongs to.
@@ -34,6 +35,21 @@ pub(crate) struct ProducerRegistry {
 impl ProducerRegistry {
     pub(super) fn add(&mut self, producer: &Arc<Shared>) {
         self.all.add(producer);
+    }
+
+    /// Waits until each call of `publish` has failed or its message is accepted.
+    pub(crate) fn acceptance(&self) -> impl Future<Output = ()> + Send + use<> {
+        let unaccepted = self.unaccepted.clone();
+        async move { unaccepted.wait().await }
+    }
+
+    /// The calls of `publish` whose message no producer has accepted.
+    pub(crate) fn unaccepted_calls(&self) -> u64 {
+        self.unaccepted.abandoned()
+    }
+
+    pub(crate) fn failures(&self) -> &Arc<impl UnconfirmedWork + use<>> {
+        &self.lanes.failures
     }
 
     pub(super) fn live(&self) -> Vec<Arc<Shared>> {

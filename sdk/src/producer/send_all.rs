@@ -80,6 +80,26 @@ impl Producer {
         S: Stream,
         S::Item: Into<Message>,
     {
+        let mut runs = VecDeque::new();
+        let sent = self.send_in_runs(messages, &mut runs).await;
+
+        // Runs are left only after an error, which speaks for all their messages.
+        for run in runs {
+            let last = run.last.as_ref().unwrap_or(&run.first);
+            run.first.mark_reported_through(last);
+        }
+        sent
+    }
+
+    async fn send_in_runs<S>(
+        &self,
+        messages: S,
+        runs: &mut VecDeque<BatchRun>,
+    ) -> Result<BatchReceipt>
+    where
+        S: Stream,
+        S::Item: Into<Message>,
+    {
         let shared = &*self.shared;
         // Without this wait, each dropped call would add a message to the full buffers.
         let overdraft = shared.overdraft.load(Ordering::Relaxed);
@@ -90,7 +110,6 @@ impl Producer {
 
         let producer = self.for_current_caller();
         let mut messages = pin!(messages);
-        let mut runs: VecDeque<BatchRun> = VecDeque::new();
         let mut report = BatchReceipt::default();
         while let Some(message) = poll_fn(|cx| messages.as_mut().poll_next(cx)).await {
             let mut message: Message = message.into();
@@ -130,14 +149,15 @@ impl Producer {
             }
         }
 
-        for run in runs {
+        while let Some(run) = runs.front_mut() {
             run.first.batch_delivery().await?;
-            let first = run.first.await?;
-            let last = match run.last {
+            let first = (&mut run.first).await?;
+            let last = match &mut run.last {
                 Some(last) => Some(last.await?),
                 None => None,
             };
             report.note(first, last, run.messages);
+            runs.pop_front();
         }
         Ok(report)
     }

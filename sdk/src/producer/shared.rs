@@ -22,7 +22,6 @@ use crate::producer::partitioner::{PartitionChooser, TurnRank};
 use crate::producer::registry::ProducerOwner;
 use crate::producer::sender;
 use crate::producer::sender::SenderGuard;
-use crate::producer::warnings::{MessageWarnings, header_time};
 use crate::runtime::weak_list::WeakList;
 use crate::telemetry::ClientSpan;
 use crate::topology::{PartitionRef, Topology};
@@ -48,7 +47,6 @@ pub(crate) struct Shared {
     pub(super) chooser: PartitionChooser,
     pub(super) timeout: Option<Duration>,
     pub(super) message_limit: MessageLimit,
-    pub(super) warnings: MessageWarnings,
     pub(super) bytes_since_yield: AtomicUsize,
     /// The cost of the message that a dropped `send_all` has left, until the buffers have had space
     /// for it.
@@ -66,14 +64,10 @@ impl Shared {
     pub(super) fn check(&self, message: &MessageRef<'_>) -> Result<(u32, usize)> {
         let cost = message.cost();
         self.check_cost(cost)?;
-        message.check_times()?;
-        if let Some(due_us) = header_time(message, DELIVER_AT_HEADER) {
+        message.check(|| self.context.core.clock.wall_micros_coarse())?;
+        if let Some(due_us) = message.header_time(DELIVER_AT_HEADER) {
             self.check_delay(due_us)?;
-            let now_us = self.context.core.clock.wall_micros_coarse();
-            self.warnings
-                .inspect_delay(&self.topic, message, due_us, now_us);
         }
-        self.warnings.inspect_id(&self.topic, message);
         if self.context.compacted {
             self.check_key(message.key)?;
         }
@@ -318,9 +312,7 @@ impl Shared {
         let lane = Arc::new(lane);
 
         self.all_lanes.add(&lane);
-        if let Some(warning) = &self.context.core.exit_warning {
-            warning.add(&lane);
-        }
+        self.context.core.exit.add(&lane);
         if self.is_closed() {
             lane.close(Error::closed("producer"));
         }

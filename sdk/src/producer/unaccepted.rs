@@ -19,6 +19,8 @@ struct PublishCalls {
     is_closing: bool,
     /// The calls that have ended without a producer since the client began to close.
     failed: u64,
+    /// The waiting and the failed calls for which a close has failed.
+    reported: u64,
     /// The producers that have accepted a message since then.
     producers: Vec<Arc<Shared>>,
 }
@@ -70,6 +72,16 @@ impl Unaccepted {
     pub(super) fn abandoned(&self) -> u64 {
         let calls = self.0.borrow();
         calls.waiting + calls.failed
+    }
+
+    /// Those of [`Self::abandoned`] that no earlier call has returned.
+    pub(super) fn take_unreported(&self) -> u64 {
+        let mut unreported = 0;
+        self.0.send_modify(|calls| {
+            unreported = (calls.waiting + calls.failed).saturating_sub(calls.reported);
+            calls.reported += unreported;
+        });
+        unreported
     }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::caller::UnreportedResult;
+use crate::error::Error;
 use crate::producer::failures::FailureTotals;
 use crate::producer::lane::Lane;
 use crate::producer::registry::ProducerRegistry;
@@ -103,5 +105,20 @@ impl Unanswered {
             flushed: acked.sum(),
             abandoned: self.failures.failed() - self.read + self.unaccepted.abandoned(),
         }
+    }
+
+    /// Fails for the messages without a receipt of which the application has not been told.
+    pub(crate) fn into_result(self) -> UnreportedResult {
+        let Self {
+            failures,
+            unaccepted,
+            ..
+        } = self;
+        UnreportedResult::new(move || {
+            let mut losses = failures.take_losses();
+            let cause = Error::closed("client").at("a call of `publish` was cut off");
+            losses.add(unaccepted.take_unreported(), &cause);
+            losses.into_result()
+        })
     }
 }

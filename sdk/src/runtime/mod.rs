@@ -3,7 +3,7 @@
 pub(crate) mod any_executor;
 pub(crate) mod client_runtime;
 pub(crate) mod clock;
-pub(crate) mod exit_warning;
+pub(crate) mod exit;
 pub(crate) mod log_relay;
 pub(crate) mod platform;
 pub(crate) mod random;

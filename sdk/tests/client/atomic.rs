@@ -123,3 +123,29 @@ async fn invalid_atomic_batch_is_refused_before_it_is_sent() {
     let again = producer.publish_atomic(reversed).await.unwrap();
     assert!(again.iter().all(|receipt| receipt.duplicate));
 }
+
+#[quorate_tests::test]
+async fn batch_with_ids_needs_a_partition() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let named = |name: &str| Message::empty().id(MessageId::hash(name));
+    for (topic, partitions) in [("one", 1), ("two", 2)] {
+        let creating = client.admin().create_topic(topic).partitions(partitions);
+        creating.await.unwrap();
+    }
+
+    for (topic, batch, is_stored) in [
+        ("two", vec![named("a"), named("b")], false),
+        ("one", vec![named("a"), named("b")], true),
+        ("two", vec![named("c"), named("d").key("k")], true),
+        ("two", vec![named("e"), named("f").partition(1)], true),
+        ("two", vec![named("g")], true),
+        ("two", vec![Message::empty(); 2], true),
+        ("one", vec![named("h"), named("")], false),
+    ] {
+        let producer = client.producer(topic).await.unwrap();
+        let published = producer.publish_atomic(batch).await;
+
+        let refusal = published.err().map(|error| error.kind());
+        assert_eq!(refusal, (!is_stored).then_some(ErrorKind::InvalidArgument));
+    }
+}

@@ -4,10 +4,13 @@ use std::num::NonZeroU64;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
-use quorate::{ErrorCode, ErrorKind, Message, Producer, set_caller};
+use futures_util::stream;
+use quorate::{ErrorCode, ErrorKind, Message, Outcome, Producer, set_caller};
 use quorate_tests::PATIENCE;
 
+use crate::fake::{FakeCluster, LeaderBehavior};
 use crate::setup::{BrokerFiles, broker_and_client};
 
 fn failing() -> Message {
@@ -82,7 +85,7 @@ async fn cancelled_flush_clears_no_failure() {
 }
 
 #[quorate_tests::test]
-async fn close_counts_unread_failures() {
+async fn close_fails_once_for_unread_failures() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let producer = client.producer("orders").await.unwrap();
     lose_one(&producer).await;
@@ -91,11 +94,42 @@ async fn close_counts_unread_failures() {
     lose_one(&producer).await;
     let permit = producer.reserve(1).await.unwrap();
     permit.send("more than one byte").detach();
-    for _ in 0..2 {
-        assert_eq!(producer.close().await.unwrap().abandoned, 2);
-    }
+
+    let error = producer.close().await.unwrap_err();
+    assert!(error.to_string().contains("2 messages"), "{error}");
+    assert_eq!(error.outcome(), Outcome::Unknown);
+
+    assert_eq!(producer.close().await.unwrap().abandoned, 2);
     drop(producer);
     assert_eq!(client.close(PATIENCE).await.unwrap().abandoned, 2);
+}
+
+#[quorate_tests::test]
+async fn close_of_the_client_fails_for_a_dropped_producer() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    lose_one(&client.producer("orders").await.unwrap()).await;
+
+    let error = client.close(PATIENCE).await.unwrap_err();
+
+    assert!(error.to_string().contains("not 1000"), "{error}");
+    client.close(PATIENCE).await.unwrap();
+}
+
+#[quorate_tests::test]
+async fn close_does_not_repeat_the_error_of_a_call() {
+    const SHORT: Duration = Duration::from_millis(300);
+    let fakes = FakeCluster::start(1).await;
+    fakes.set_behavior(1, LeaderBehavior::Drop);
+    let client = fakes.client().await;
+    let opening = client.producer("orders").delivery_timeout(SHORT);
+    let producer = opening.await.unwrap();
+
+    let sending = producer.send_all(stream::iter(["a", "b", "c"]));
+    sending.await.unwrap_err();
+    let publishing = client.publish("orders", "d").timeout(SHORT);
+    publishing.await.unwrap_err();
+
+    client.close(PATIENCE).await.unwrap();
 }
 
 #[quorate_tests::test]

@@ -3,10 +3,10 @@
 use std::fmt::Debug;
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::{BatchReport, Commit, Message, MessageId, MessageRef, ReportSink};
+use quorate::{BatchReport, Commit, MessageRef, ReportSink};
 use quorate_test::Cluster;
 use tracing::field::Field;
 use tracing::subscriber::DefaultGuard;
@@ -62,48 +62,63 @@ impl Subscriber for WarningLines {
 }
 
 #[quorate_tests::test]
-fn exit_warns_of_undelivered_messages() {
+fn exit_warns_once_of_messages_that_stay_unconfirmed() {
     let (warnings, _guard) = WarningLines::collect();
     let runtime = new_runtime();
     let fakes = runtime.block_on(FakeCluster::start(1));
     fakes.set_behavior(1, LeaderBehavior::Drop);
-    let main = async || {
+
+    runtime.block_on(async {
         let producer = fakes.client().await.producer("orders").await.unwrap();
         for _ in 0..3 {
             producer.send("lost").await.unwrap().detach();
         }
-    };
-
-    runtime.block_on(main());
+    });
     warnings.assert_new(&[]);
-    drop(runtime);
-    warnings.assert_new(&["messages=3"]);
 
-    block_on(main());
+    drop(runtime);
     warnings.assert_new(&["messages=3"]);
 }
 
 #[quorate_tests::test]
-fn exit_warns_only_if_answers_are_not_stored() {
+fn exit_waits_for_accepted_messages_and_closes_nothing() {
     let (warnings, _guard) = WarningLines::collect();
     let cluster = new_runtime().block_on(Cluster::start(1)).unwrap();
-    let main = async |name: &str, commits: bool| {
+    let main = async || {
         let client = cluster.client().await.unwrap();
-        client.publish("orders", "3 apples").await.unwrap();
-        let joining = client.group(name).topics(["orders"]);
-        let mut group = joining.commit(Commit::Manual).await.unwrap();
-        group.next().await.unwrap().unwrap().ack();
-        if commits {
-            group.commit().await.unwrap();
-        }
-        group
+        let opening = client.producer("orders").linger(Duration::from_secs(20));
+        let producer = opening.await.unwrap();
+        let delivery = producer.send("3 apples").await.unwrap();
+        (producer, delivery)
     };
 
-    drop(new_runtime().block_on(main("careful", true)));
-    warnings.assert_new(&[]);
+    let (kept, before_end_of_runtime) = new_runtime().block_on(main());
+    before_end_of_runtime.try_receipt().unwrap().unwrap();
 
-    let _group = new_runtime().block_on(main("hasty", false));
-    warnings.assert_new(&["answers are not stored yet"]);
+    let before_drop = block_on(kept.send("4 pears")).unwrap();
+    drop(kept);
+    before_drop.try_receipt().unwrap().unwrap();
+    warnings.assert_new(&[]);
+}
+
+#[quorate_tests::test]
+fn exit_waits_for_answers_except_those_of_a_manual_commit() {
+    let cluster = new_runtime().block_on(Cluster::start(1)).unwrap();
+    let observer = block_on(cluster.client()).unwrap();
+    block_on(observer.publish("orders", "3 apples")).unwrap();
+
+    for (name, commit, lag) in [("on-ack", Commit::OnAck, 0), ("manual", Commit::Manual, 1)] {
+        let _group = new_runtime().block_on(async {
+            let client = cluster.client().await.unwrap();
+            let joining = client.group(name).topics(["orders"]).commit(commit);
+            let mut group = joining.set("group.commit_interval_ms", "2s").await.unwrap();
+            group.next().await.unwrap().unwrap().ack();
+            group
+        });
+
+        let described = block_on(observer.admin().group(name)).unwrap();
+        assert_eq!(described.partitions[0].lag, lag);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -157,52 +172,4 @@ async fn dropped_record_warns_while_its_group_is_open() {
     let mut open = client.group("open").topics(["orders"]).await.unwrap();
     drop(open.next().await.unwrap().unwrap());
     warnings.assert_new(&["got no answer"]);
-}
-
-#[quorate_tests::test]
-async fn doubtful_messages_warn_once_for_each_producer() {
-    const DAY: Duration = Duration::from_secs(86_400);
-    let (warnings, _guard) = WarningLines::collect();
-    let cluster = Cluster::start(1).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    for (topic, partitions) in [("one", 1), ("two", 2)] {
-        client
-            .admin()
-            .create_topic(topic)
-            .partitions(partitions)
-            .await
-            .unwrap();
-    }
-    let now: SystemTime = client
-        .publish("one", "now")
-        .await
-        .unwrap()
-        .timestamp
-        .unwrap();
-    let named = |name: &str| Message::empty().id(MessageId::hash(name));
-    let delayed = |days: u32| Message::empty().deliver_at(now + DAY * days);
-
-    for (topic, batch, warning) in [
-        ("two", vec![named("a"), named("b")], Some("atomic batch")),
-        ("one", vec![named("a"), named("b")], None),
-        ("two", vec![named("c"), named("d").key("k")], None),
-        ("two", vec![named("e"), named("f").partition(1)], None),
-        ("two", vec![named("g")], None),
-        ("two", vec![Message::empty(); 2], None),
-        ("one", vec![named("")], Some("empty name")),
-        ("one", vec![delayed(3_649)], None),
-        ("one", vec![delayed(3_651)], Some("ten years")),
-        ("one", vec![delayed(1).expires_at(now + DAY * 2)], None),
-        (
-            "one",
-            vec![delayed(1).expires_at(now + DAY)],
-            Some("expires before"),
-        ),
-    ] {
-        let producer = client.producer(topic).await.unwrap();
-        for _ in 0..2 {
-            producer.publish_atomic(batch.clone()).await.unwrap();
-        }
-        warnings.assert_new(warning.as_slice());
-    }
 }

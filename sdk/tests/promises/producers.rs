@@ -298,7 +298,6 @@ impl Program {
         } else {
             self.producer.close().await
         };
-        let abandoned = closed.unwrap().abandoned;
         let counted = self.client.stats().messages_failed;
         let log = stored(observer, &self.topic).await;
         let found: BTreeSet<_> = log.iter().cloned().collect();
@@ -332,10 +331,8 @@ impl Program {
         if counted < lost {
             find(format!("{lost} messages are lost, and {counted} counted"));
         }
-        if !ledger.has_errors && abandoned < unread {
-            find(format!(
-                "close counts {abandoned} of {unread} lost messages"
-            ));
+        if !ledger.has_errors && unread > 0 && closed.is_ok() {
+            find(format!("close succeeds after {unread} lost messages"));
         }
         if !ledger.has_errors && !is_logged(&self.topic) {
             find(format!("{unread} messages are lost without a warning"));

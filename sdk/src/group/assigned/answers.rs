@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
 use quorate_protocol::{ErrorCode, RangeSet};
 use tokio::sync::oneshot;
 
@@ -14,7 +16,7 @@ use crate::group::progress::Answer;
 use crate::group::state::{AssignedState, Ending};
 use crate::record::Record;
 use crate::runtime::any_executor::on_any_executor;
-use crate::runtime::exit_warning::{ExitLosses, UnconfirmedWork};
+use crate::runtime::exit::{ExitLosses, UnconfirmedWork};
 
 impl Assigned {
     /// Whether an answer for a record would count.
@@ -213,20 +215,13 @@ impl Assigned {
         staged: bool,
     ) -> impl Future<Output = UnreportedResult> + Send + use<> {
         let mut state = self.state.lock();
-        let mut waiting = Vec::new();
-        let mut brokers = Vec::new();
         for owned in state.partitions.values_mut() {
             if let Some(dropped) = owned.progress.staged.as_mut().filter(|_| !staged) {
                 *dropped = RangeSet::default();
             }
-            for last in owned.progress.commit() {
-                waiting.push(owned.progress.wait_for(last));
-                brokers.push(owned.broker);
-            }
+            owned.progress.commit();
         }
-        for broker in brokers {
-            state.add_urgent_work(broker);
-        }
+        let waiting = send_answers_now(&mut state);
         let (caller, number) = (CallerId::current(), state.lost.last());
         let earlier = if staged || state.lost.is_recent {
             state.lost.check(caller)
@@ -260,7 +255,31 @@ impl Assigned {
     }
 }
 
+/// Makes the member send its answers, except those that wait for a manual commit. Returns the
+/// channels of their confirmations.
+fn send_answers_now(state: &mut AssignedState) -> Vec<oneshot::Receiver<Result<()>>> {
+    let mut waiting = Vec::new();
+    let mut brokers = Vec::new();
+    for owned in state.partitions.values_mut() {
+        for last in owned.progress.last_answers() {
+            waiting.push(owned.progress.wait_for(last));
+            brokers.push(owned.broker);
+        }
+    }
+
+    for broker in brokers {
+        state.add_urgent_work(broker);
+    }
+    waiting
+}
+
 impl UnconfirmedWork for Assigned {
+    fn confirmation(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        let waiting = send_answers_now(&mut self.state.lock());
+        // The member logs the answers that it loses.
+        Box::pin(join_all(waiting).map(drop))
+    }
+
     fn add_to(&self, losses: &mut ExitLosses) {
         let state = self.state.lock();
         let mut partitions = state.partitions.values();

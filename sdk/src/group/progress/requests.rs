@@ -162,12 +162,15 @@ impl PartitionProgress {
             || self.failed.iter().any(|failed| failed.offset == offset)
     }
 
-    /// Commits the staged answers. Returns offsets to wait for: once their answers are confirmed,
-    /// so are all answers given until now.
-    pub(in crate::group) fn commit(&mut self) -> Vec<Offset> {
+    /// Commits the staged answers.
+    pub(in crate::group) fn commit(&mut self) {
         if let Some(staged) = &mut self.staged {
             self.settled.extend(std::mem::take(staged));
         }
+    }
+
+    /// Offsets to wait for: once their answers are confirmed, so are all committed answers.
+    pub(in crate::group) fn last_answers(&self) -> Vec<Offset> {
         let sent = self.sent.as_ref();
         let sets = [Some(&self.settled), sent.map(|sent| &sent.settled)];
         let ranges = sets

@@ -152,7 +152,7 @@ fn commit_waits_for_an_earlier_record_that_was_done_later() {
     progress.answer(at(1), Answer::Done, RULES, NOW);
     assert!(progress.next_request(1, false).is_some());
     progress.answer(at(0), Answer::Done, RULES, NOW);
-    for last in progress.commit() {
+    for last in progress.last_answers() {
         drop(progress.wait_for(last));
     }
     progress.answered(1, ErrorCode::OK);
@@ -210,7 +210,7 @@ fn rejected_records_are_never_sent_as_done() {
     }
     assert!(!progress.may_deliver(at(count), false));
     assert_eq!(progress.next_open(), at(count));
-    let last = progress.commit();
+    let last = progress.last_answers();
     let _confirmed = progress.wait_for(last[0]);
     let mut parked = 0;
     while progress.is_waited_for() {
