@@ -9,6 +9,7 @@ use crate::batch::RecordBatch;
 use crate::bounded::{Blob, Bounded, Text};
 use crate::consumer_group::GroupSetting;
 use crate::frame::{Flags, FrameHeader};
+use crate::group_control::PauseTimes;
 use crate::group_position::{GroupPosition, PositionError};
 use crate::ids::{ClusterId, Offset, Term, TopicId};
 use crate::kind::Kind;
@@ -147,6 +148,13 @@ pub struct DefinedGroups {
     pub more: bool,
 }
 
+/// The pauses of a page of [`DefinedGroups`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupPauses {
+    /// In the order of the page; `None` for a group that is not paused now.
+    pub pauses: Bounded<Option<PauseTimes>, 200>,
+}
+
 /// A consumer group without its positions. A principal that is not known is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefinedGroup {
@@ -244,6 +252,7 @@ bodies! {
     CopyMarks,
     ListDefinedGroups,
     DefinedGroups,
+    GroupPauses,
     RestoreGroup,
     CopyStateParams,
 }

@@ -72,6 +72,8 @@ wire_code! {
         READ_END = 0x38,
         /// Every further record of the subscription is later than this time.
         TIME_MARK = 0x39,
+        /// What compaction has removed from the partition.
+        COMPACTION = 0x3A,
         /// What a member of a consumer group wants to consume.
         GROUP_JOIN = 0x50,
         /// The member has joined.

@@ -28,6 +28,7 @@ mod gateway;
 mod group_admin;
 mod group_control;
 mod group_moves;
+mod group_owner;
 mod group_position;
 mod group_settings;
 mod hello;
@@ -104,7 +105,7 @@ pub use consumer_group::{
 pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
 pub use copy::{
     COPY_BATCH_EXTRA_BYTES, Copied, CopyList, CopyMark, CopyMarks, CopyPromoted, CopyState,
-    CopyStateParams, CopyStep, CreateCopy, DefinedGroup, DefinedGroups, ListCopies,
+    CopyStateParams, CopyStep, CreateCopy, DefinedGroup, DefinedGroups, GroupPauses, ListCopies,
     ListDefinedGroups, ListedCopy, MarkCopies, PositionPiece, PositionPieces, PromoteCopy,
     RestoreGroup, copy_batch_prefix,
 };
@@ -134,6 +135,7 @@ pub use group_control::{
 };
 #[doc(hidden)]
 pub use group_moves::{GroupMoved, MoveCounts, MoveGroup};
+pub use group_owner::{GroupOwner, GroupOwners, RestoreGroupOwner};
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
@@ -212,10 +214,10 @@ pub use stream::{
     COMPACTED_KEY_BYTES_MAX, DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, EndPosition,
     FindNewest, NEWEST_BYTES_MAX, NewestFound, NewestParams, ProduceParams, ReadParams, SlowPolicy,
     Start, StartPosition, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
-    UnknownPosition, Until,
+    TakeoverParams, UnknownPosition, Until,
 };
 pub use subscribe::{
-    Audience, CreditGrant, End, Gap, GapReason, MarkTimes, Progress, ReadEnd, TimeMark,
+    Audience, Compaction, CreditGrant, End, Gap, GapReason, MarkTimes, Progress, ReadEnd, TimeMark,
     records_header,
 };
 #[doc(hidden)]

@@ -29,6 +29,8 @@ wire_code! {
         FOLLOWER = 8,
         /// The state of one partition, and the positions of its consumer groups.
         COPY_STATE = 10,
+        /// A named producer fences its predecessors in one partition.
+        TAKEOVER = 11,
     }
 }
 
@@ -70,6 +72,17 @@ pub struct ProduceParams {
     pub producer: ProducerId,
     /// Epoch of the producer.
     pub epoch: ProducerEpoch,
+}
+
+/// Parameters of a TAKEOVER stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeoverParams {
+    /// Id of the producer.
+    pub producer: ProducerId,
+    /// The partition refuses lower epochs from now on.
+    pub epoch: ProducerEpoch,
+    /// The newest epoch that this producer has got. A higher one belongs to a successor.
+    pub newest: ProducerEpoch,
 }
 
 /// Parameters of a SUBSCRIBE stream.
@@ -238,6 +251,7 @@ messages! {
 
 bodies! {
     ProduceParams,
+    TakeoverParams,
     SubscribeParams,
     ReadParams,
     NewestParams,

@@ -77,6 +77,16 @@ pub struct TimeMark {
     pub time: HybridTime,
 }
 
+/// What compaction has removed from a partition, from which a reader can tell whether it has missed
+/// the deletion of a key. It is sent without the CRITICAL flag.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compaction {
+    /// No tombstone at or after this offset has expired.
+    pub tombstones_end: Offset,
+    /// The values that the tombstones below this offset delete are removed.
+    pub values_end: Offset,
+}
+
 /// The subscription ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct End {
@@ -104,6 +114,7 @@ messages! {
     Audience: AUDIENCE v 1,
     MarkTimes: MARK_TIMES v 1,
     TimeMark: TIME_MARK v 1,
+    Compaction: COMPACTION v 1,
     End: END v 1,
     ReadEnd: READ_END v 1,
 }

@@ -11,9 +11,10 @@ use crate::admin::DedupWindow;
 use crate::bounded::{Blob, Bounded, Text};
 use crate::client_list::ClientMeanWaits;
 use crate::control::Reply;
-use crate::copy::{CopyMarks, ListedCopy};
+use crate::copy::{CopyMarks, GroupPauses, ListedCopy};
 use crate::frame::{Flags, FrameHeader};
 use crate::group_control::GroupStatuses;
+use crate::group_owner::GroupOwners;
 use crate::ids::{BrokerId, TopicId};
 use crate::jobs::JobRetries;
 use crate::message::{Body, DecodeError, Message, bodies, messages};
@@ -75,6 +76,14 @@ impl TaggedField for JobRetries {
 
 impl TaggedField for ClientMeanWaits {
     const TAG: u16 = 23;
+}
+
+impl TaggedField for GroupOwners {
+    const TAG: u16 = 24;
+}
+
+impl TaggedField for GroupPauses {
+    const TAG: u16 = 25;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

@@ -2,7 +2,7 @@
 //!
 //! A rule that denies wins over all that allow, and what no rule allows is refused.
 
-use quorate_protocol::{Access, Permission};
+use quorate_protocol::{Access, GroupOwner, Permission};
 
 use crate::auth::actions::{ALL, Actions, CONSUME, FILL, MONITOR, SEE, comes_with_backup, needed};
 use crate::auth::escaped_name::spelling_hint;
@@ -12,7 +12,7 @@ use crate::auth::permission::permits;
 /// Maximum rules in a cluster.
 pub const ACCESS_RULES_MAX: usize = 1_000;
 /// The wildcard, allowed at the end of a name.
-const ANY: char = '*';
+pub(super) const ANY: char = '*';
 /// The prefix of `on` in a rule about consumer group names. No topic name has it. Needs feature
 /// level 3.
 pub(crate) const GROUP_PREFIX: &str = "group:";
@@ -48,7 +48,8 @@ pub struct AccessRules {
 }
 
 impl Default for AccessRules {
-    /// Clients may do everything with topics and see the status of the cluster, as in version 0.1.
+    /// The rules with which the metadata log begins, and which an open cluster keeps: clients may
+    /// do everything with topics and see the status of the cluster.
     fn default() -> Self {
         let open = AccessRule {
             id: 1,
@@ -69,7 +70,7 @@ impl Default for AccessRules {
 /// An operation that is not allowed, as a sentence with its reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct AccessDenied(String);
+pub struct AccessDenied(pub(super) String);
 
 impl AccessDenied {
     pub(super) fn with_hint(self, hint: &str) -> Self {
@@ -103,19 +104,22 @@ impl AccessRules {
             .filter(|rule| rule.groups().is_none())
     }
 
-    /// Checks whether a principal may use a permission.
+    /// Checks whether a principal may use a permission. `owner` is that of the consumer group which
+    /// the access names, if there is such a group.
     ///
     /// # Errors
     /// Access is denied, with the reason.
-    pub fn decide(&self, principal: &Principal, access: Access<'_>) -> Result<(), AccessDenied> {
+    pub fn decide(
+        &self,
+        principal: &Principal,
+        access: Access<'_>,
+        owner: Option<&GroupOwner>,
+    ) -> Result<(), AccessDenied> {
         if access.permission == Permission::DescribeGroup && self.monitors(principal) {
             return Ok(());
         }
         self.check(principal, access.permission, access.topic)?;
-        let group = access.group;
-        group.map_or(Ok(()), |group| {
-            self.check_group(principal, access.permission, group)
-        })
+        self.check_group(principal, access, owner)
     }
 
     /// Whether a principal sees the whole cluster, with all consumer groups.
@@ -197,46 +201,6 @@ impl AccessRules {
         principal.role() == Role::Client && self.check(principal, Permission::Backup, topic).is_ok()
     }
 
-    /// Checks whether a principal may use the name of a consumer group. A name is open to all until
-    /// a rule allows `consume` on it.
-    pub(crate) fn check_group(
-        &self,
-        principal: &Principal,
-        permission: Permission,
-        group: &str,
-    ) -> Result<(), AccessDenied> {
-        if principal.role() != Role::Client {
-            return Ok(());
-        }
-        let (allowed, denied) = match permission {
-            Permission::DescribeGroup | Permission::Describe => (SEE | CONSUME, SEE),
-            _ => (CONSUME, CONSUME),
-        };
-        let name = principal.short_name();
-        let names_group = |rule: &&AccessRule| {
-            rule.groups()
-                .is_some_and(|groups| is_covered(groups, group))
-        };
-        let own = || self.concerning(&name).filter(names_group);
-        let reserves = |rule: &&AccessRule| !rule.denies && rule.has(CONSUME);
-        let reason = if let Some(rule) = own().find(|rule| rule.denies && rule.has(denied)) {
-            format!("rule {} denies it", rule.id)
-        } else if own().any(|rule| !rule.denies && rule.has(allowed)) {
-            return Ok(());
-        } else if let Some(rule) = self.rules.iter().filter(names_group).find(reserves) {
-            format!(
-                "rule {} reserves its name for others; use another name",
-                rule.id
-            )
-        } else {
-            return Ok(());
-        };
-        let group = group.escape_debug();
-        Err(AccessDenied(format!(
-            "{name} may not use the consumer group {group}: {reason}"
-        )))
-    }
-
     /// The names and prefixes of the topics that rules allow a principal to publish to, to create
     /// or to change.
     pub(crate) fn filled_topics(&self, principal: &Principal) -> Vec<&str> {
@@ -268,19 +232,28 @@ impl AccessRules {
         })
     }
 
-    /// Whether rules allow a principal to consume everything that they allow another one, as they
-    /// do within a team.
-    pub(crate) fn consumes_as_much(&self, principal: &Principal, other: &Principal) -> bool {
-        let allowing = |name| {
+    /// Whether rules give a principal a permission on everything that they allow another one to
+    /// consume, as they do within a team.
+    pub(crate) fn covers_consumed(
+        &self,
+        principal: &Principal,
+        permission: Permission,
+        other: &Principal,
+    ) -> bool {
+        let allowing = |name, action| {
             self.about_topics(name)
-                .filter(|rule| !rule.denies && rule.has(CONSUME))
+                .filter(move |rule| !rule.denies && rule.has(action))
         };
         let name = principal.short_name();
         let other_name = other.short_name();
-        let covers = |topics: &str| allowing(&name).any(|rule| is_covered(&rule.on, topics));
+        let covers = |topics: &str| {
+            needed(permission).is_some_and(|needed| {
+                allowing(&name, needed.allowed).any(|rule| is_covered(&rule.on, topics))
+            })
+        };
         match other.role() {
             _ if principal.role() != Role::Client => true,
-            Role::Client => allowing(&other_name).all(|rule| covers(&rule.on)),
+            Role::Client => allowing(&other_name, CONSUME).all(|rule| covers(&rule.on)),
             _ => covers("*"),
         }
     }
@@ -288,11 +261,11 @@ impl AccessRules {
 
 impl AccessRule {
     /// The names of the consumer groups that the rule is about; `None` if it is about topics.
-    fn groups(&self) -> Option<&str> {
+    pub(super) fn groups(&self) -> Option<&str> {
         self.on.strip_prefix(GROUP_PREFIX)
     }
 
-    const fn has(&self, any_of: u16) -> bool {
+    pub(super) const fn has(&self, any_of: u16) -> bool {
         self.actions.0 & any_of != 0
     }
 }
@@ -361,17 +334,17 @@ pub fn check_principals(text: &str) -> Result<(), String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::auth::TrustDomain;
 
-    fn principal(name: &str) -> Principal {
+    pub(in crate::auth) fn principal(name: &str) -> Principal {
         let domain = TrustDomain::parse("prod").unwrap();
         Principal::parse(&format!("spiffe://prod/{name}"), &domain).unwrap()
     }
 
     /// Rules such as `allow client/a publish orders`.
-    fn rules(texts: &[&str]) -> AccessRules {
+    pub(in crate::auth) fn rules(texts: &[&str]) -> AccessRules {
         let rule = |(id, text): (u32, &&str)| {
             let words: Vec<_> = text.split(' ').collect();
             AccessRule {
@@ -498,7 +471,7 @@ mod tests {
         let allowed = Permission::ALL.into_iter().chain([Permission::Backup]);
         let allowed: Vec<_> = allowed
             .filter(|permission| {
-                let decided = rules.decide(&principal("client/b"), access(*permission));
+                let decided = rules.decide(&principal("client/b"), access(*permission), None);
                 decided.is_ok()
             })
             .map(Permission::name)
@@ -583,7 +556,11 @@ mod tests {
             ("client/ops", Permission::ManageGroup, "a.billing", false),
             ("admin/root", Permission::ManageGroup, "a.billing", true),
         ] {
-            let decided = rules.decide(&principal(name), Access::to(permission).in_group(group));
+            let decided = rules.decide(
+                &principal(name),
+                Access::to(permission).in_group(group),
+                None,
+            );
             assert_eq!(decided.is_ok(), expected, "{name} {permission:?} {group}");
         }
     }
@@ -612,7 +589,9 @@ mod tests {
             "allow client/a/ops consume b.*",
             "allow client/b consume b.*",
         ]);
-        let covers = |left, right| rules.consumes_as_much(&principal(left), &principal(right));
+        let covers = |left, right| {
+            rules.covers_consumed(&principal(left), Permission::Subscribe, &principal(right))
+        };
         assert!(covers("client/a/ops", "client/a/till") && covers("client/a/crm", "client/a/till"));
         assert!(!covers("client/a/till", "client/a/ops") && !covers("client/b", "client/a/till"));
         assert!(covers("admin/root", "client/b") && !covers("client/a/ops", "admin/root"));

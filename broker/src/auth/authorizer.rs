@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::internal::levels::TEAMS_LEVEL;
-use quorate_protocol::{Access, ErrorCode, Permission, SessionId};
+use quorate_protocol::{Access, ErrorCode, GroupOwner, Permission, SessionId};
 
 use crate::audit::{Audit, AuditEvent, AuditedAction, CredentialOrigin, INTENT_REASON, flush};
-use crate::auth::access_rules::{AccessDenied, AccessRules};
+use crate::auth::access_rules::{AccessDenied, AccessRules, GROUP_PREFIX};
 use crate::auth::announced_origins::AnnouncedOrigins;
 use crate::auth::identity::{Principal, Role, stable_hash};
 use crate::auth::refusal_sampler::RefusalSampler;
@@ -34,6 +34,9 @@ pub(crate) trait Policy: Send + Sync {
     fn rules(&self) -> Arc<AccessRules>;
 
     fn revocations(&self) -> Arc<Revocations>;
+
+    /// `None` if there is no such consumer group.
+    fn group_owner(&self, group: &str) -> Option<GroupOwner>;
 
     fn has_join_token(&self, id: u64) -> bool;
 
@@ -172,7 +175,8 @@ impl Authorizer {
     /// The principal may not do this, with the reason.
     pub fn decide(&self, principal: &Principal, access: Access<'_>) -> Result<(), AccessDenied> {
         let rules = self.rules();
-        rules.decide(principal, access)?;
+        let owner = self.owner_in(access);
+        rules.decide(principal, access, owner.as_ref())?;
         let of_whole_group = access.topic.is_none()
             && match access.permission {
                 Permission::DescribeGroup => true,
@@ -183,10 +187,15 @@ impl Authorizer {
             let hint =
                 "after `quorate cluster finalize`, rights on the group's own topics are enough";
             return rules
-                .decide(principal, access.on("*"))
+                .decide(principal, access.on("*"), owner.as_ref())
                 .map_err(|denied| denied.with_hint(hint));
         }
         Ok(())
+    }
+
+    /// The owner of the consumer group that an access names.
+    pub(crate) fn owner_in(&self, access: Access<'_>) -> Option<GroupOwner> {
+        self.policy.group_owner(access.group?)
     }
 
     /// Decides on an access, and writes a refusal to the audit log under the name `action`.
@@ -231,7 +240,23 @@ impl Authorizer {
         } else {
             self.used.note(principal, permission, topic);
         }
+        self.note_outsider(principal, access);
         Ok(())
+    }
+
+    /// In an open cluster every client may use the groups of others. The rules that are suggested
+    /// to close it must share these groups.
+    fn note_outsider(&self, principal: &Principal, access: Access<'_>) {
+        if matches!(
+            access.permission,
+            Permission::Subscribe | Permission::ManageGroup
+        ) && let Some(group) = access.group
+            && let Some(owner @ GroupOwner::Application(_)) = self.owner_in(access)
+            && self.rules().is_outsider(principal, group, &owner)
+        {
+            let on = format!("{GROUP_PREFIX}{group}");
+            self.used.note(principal, Permission::Subscribe, Some(&on));
+        }
     }
 
     /// Writes to the audit log that a browser has logged in with the link of an administrator.

@@ -11,6 +11,7 @@ mod ca_usage;
 mod certificate;
 mod chain_link;
 mod escaped_name;
+mod group_access;
 mod identity;
 mod identity_rules;
 mod known_cas;

@@ -169,7 +169,7 @@ async fn new_cluster_has_the_newest_feature_level() {
     for run in &runs {
         let mut client = brokers.client(run).await;
         let status = status_when(&mut client, |_| true).await;
-        assert_eq!(status.feature_level, 9);
+        assert_eq!(status.feature_level, 10);
     }
     runs.into_iter().for_each(BrokerRun::kill);
 }

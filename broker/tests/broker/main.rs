@@ -31,6 +31,7 @@ mod group_answers;
 mod group_defaults;
 mod group_limits;
 mod group_moves;
+mod group_owners;
 mod group_settings;
 mod groups;
 mod job_rules;

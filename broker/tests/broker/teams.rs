@@ -44,6 +44,13 @@ impl Teams {
         }
     }
 
+    /// Lets every client use a group.
+    async fn share(&self, group: &str) {
+        let change = self.admin.admin().change_access();
+        let on = format!("group:{group}");
+        change.allow("client/*", "consume", &on).await.unwrap();
+    }
+
     async fn client(&self, name: &str) -> Client {
         self.brokers
             .application_of(&self.runs, Role::Client, name)
@@ -119,6 +126,7 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         teams.client("b/one").await,
         teams.client("report").await,
     );
+    teams.share("workers").await;
     let refused = join(&report, "report", "a.ledger", RELEASE)
         .await
         .unwrap_err();
@@ -221,6 +229,7 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
         .change_access()
         .allow("client/b/*", "publish", "a.dlq");
     inbox.await.unwrap();
+    teams.share("workers").await;
     let letters = [("group.dead_letter", "a.dlq"), ("group.order", "none")];
     let refused = join(&teams.client("report").await, "workers", "a.jobs", &letters).await;
     assert_denied(
@@ -301,6 +310,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
         teams.client("a/ops").await.admin(),
         teams.client("b/one").await,
     );
+    teams.share("shared").await;
     a.admin().create_group("unused").await.unwrap();
     teams.admin.admin().create_group("billing").await.unwrap();
     teams.work(&a, "billing", "a.jobs", &[]).await.close().await;
@@ -323,8 +333,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
         );
         let reset = b.admin().reset_group(group, Start::Earliest);
         let reset = reset.topic("b.orders");
-        // Any team may begin a group that an administrator has made.
-        assert_eq!(reset.dry_run().await.is_ok(), group == "billing");
+        assert_denied(&reset.dry_run().await.unwrap_err(), "belongs to client/a");
         let change =
             |admin: &quorate::Admin| admin.alter_group(group).set("retry_attempts_max", "3");
         assert_denied(

@@ -153,3 +153,5 @@ pub const WAITS_LEVEL: u16 = 9;
 
 /// A new consumer group belongs to the application that has created it.
 pub const GROUP_OWNERS_LEVEL: u16 = 10;
+/// A partition stores the epoch of a named producer before its first batch.
+pub const TAKEOVER_LEVEL: u16 = 10;

@@ -6,8 +6,8 @@ use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
     access, admin, balance, certificate, client_list, cluster, copy, debug, deliveries, gateway,
-    group_admin, group_control, group_moves, history, jobs, join, leases, producer_names, quota,
-    revocation, session, spool, stream, zones,
+    group_admin, group_control, group_moves, group_owner, history, jobs, join, leases,
+    producer_names, quota, revocation, session, spool, stream, zones,
 };
 
 operations! {
@@ -287,6 +287,9 @@ operations! {
         #[doc(hidden)]
         LIST_CLIENTS = 166: ListClients(client_list::ListClients) -> client_list::ClientList,
             Read, DescribeCluster, "list_clients", |_r| Resource::NONE;
+        /// Give a consumer group the owner that it has in another cluster.
+        RESTORE_GROUP_OWNER = 167: RestoreGroupOwner(group_owner::RestoreGroupOwner) -> cluster::ClusterChanged,
+            Change, ManageCluster, "group.restore", |r| Resource::group(&r.name);
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

@@ -131,6 +131,16 @@ impl Sample for TaggedReply {
     }
 }
 
+impl Sample for GroupOwner {
+    fn sample(source: &mut Source<'_>) -> Self {
+        match source.len(2) {
+            0 => Self::Shared,
+            1 => Self::Unclaimed,
+            _ => Self::Application(Sample::sample(source)),
+        }
+    }
+}
+
 impl Sample for IdleHeartbeat {
     fn sample(source: &mut Source<'_>) -> Self {
         let message = PeerMessage {
@@ -423,6 +433,7 @@ structs! {
     BrokerInfo { id name client_address }
     StreamOpen { stream topic partition topology_epoch deadline_ms on_behalf_of params }
     ProduceParams { producer epoch }
+    TakeoverParams { producer epoch newest }
     SubscribeParams { start slow credit }
     ReadParams { from until records_max bytes_max }
     StartPosition { kind value }
@@ -439,6 +450,7 @@ structs! {
     Audience { subscribers }
     MarkTimes { every_ms }
     TimeMark { time }
+    Compaction { tombstones_end values_end }
     RecordFilter { key headers }
     End { code detail }
     ReadEnd { next log_start high_watermark }
@@ -476,6 +488,9 @@ structs! {
     DefinedGroups { groups more }
     DefinedGroup { name created_us settings creator release_author dead_letter_author }
     RestoreGroup { group overwrite }
+    GroupOwners { owners }
+    GroupPauses { pauses }
+    RestoreGroupOwner { name owner }
     CopyStateParams { positions promoted }
     CopyState { log_start end term read_only }
     CopyStep { expected to deletes }
@@ -780,6 +795,7 @@ wire_types! {
         Audience: "audience",
         MarkTimes: "mark_times",
         TimeMark: "time_mark",
+        Compaction: "compaction",
         Throttled: "throttled",
         RecordFilter: "filter",
         End: "end",
@@ -828,6 +844,7 @@ wire_types! {
     }
     bodies {
         ProduceParams: "produce_params",
+        TakeoverParams: "takeover_params",
         SubscribeParams: "subscribe_params",
         ReadParams: "read_params",
         MetadataRequest: "metadata_request",
@@ -854,6 +871,9 @@ wire_types! {
         ListDefinedGroups: "list_defined_groups",
         DefinedGroups: "defined_groups",
         RestoreGroup: "restore_group",
+        GroupOwners: "group_owners",
+        GroupPauses: "group_pauses",
+        RestoreGroupOwner: "restore_group_owner",
         CopyStateParams: "copy_state_params",
         FindSpool: "find_spool",
         SpoolFound: "spool_found",

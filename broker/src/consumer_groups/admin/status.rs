@@ -52,10 +52,7 @@ impl ConsumerGroups {
     }
 
     fn status_with(&self, group: &ConsumerGroup, parked: u64, viewer: &Viewer<'_>) -> GroupStatus {
-        let pause = self.active_pause(group.id).map(|pause| PauseTimes {
-            since_us: pause.since_us,
-            until_us: pause.until_us,
-        });
+        let pause = self.active_pause(group.id).map(PauseTimes::from);
 
         let topic = group.settings.dead_letter.as_str();
         let meters = self.shared.parts.metrics.group_meters();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::{ErrorCode, Permission};
+use quorate_protocol::{Access, ErrorCode, Permission};
 
 use crate::auth::{AccessRules, Principal};
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
@@ -46,26 +46,35 @@ impl<'a> Viewer<'a> {
 
     /// Whether no rule hides the group by its name.
     pub(super) fn sees_name(&self, group: &ConsumerGroup) -> bool {
+        let describe = Access::to(Permission::DescribeGroup).in_group(&group.name);
+        let owner = Some(&group.owner);
         self.sees_all
             || self
                 .rules
-                .check_group(self.principal, Permission::DescribeGroup, &group.name)
+                .check_group(self.principal, describe, owner)
                 .is_ok()
     }
 
     /// Whether the viewer may consume everything that the group's creator may. The group then
     /// counts as its own, even without a position in its topics.
     pub(crate) fn shares_author(&self, group: &ConsumerGroup) -> bool {
+        self.covers_author(Permission::Subscribe, group)
+    }
+
+    /// Whether the viewer has a permission on everything that the group's creator may consume.
+    pub(crate) fn covers_author(&self, permission: Permission, group: &ConsumerGroup) -> bool {
         let author = group
             .authors
             .group
             .as_deref()
             .map(|name| Principal::named(name, self.principal.trust_domain()));
         match author {
-            Some(Ok(author)) => self.rules.consumes_as_much(self.principal, &author),
+            Some(Ok(author)) => self
+                .rules
+                .covers_consumed(self.principal, permission, &author),
             _ => self
                 .rules
-                .check(self.principal, Permission::Subscribe, Some("*"))
+                .check(self.principal, permission, Some("*"))
                 .is_ok(),
         }
     }

@@ -248,6 +248,7 @@ mod tests {
             settings: GroupSettings::default(),
             later_partitions: None,
             authors: GroupAuthors::of_new_group(Some("client/a".to_owned())),
+            owner: quorate_protocol::GroupOwner::Shared,
         };
         group.settings.apply(&texts(settings)).unwrap();
         group

@@ -45,35 +45,57 @@ pub(crate) struct Membership {
     pub(crate) profile: Arc<MemberProfile>,
 }
 
+fn session_timeout(params: &GroupParams) -> Result<Duration, GroupError> {
+    let session = Duration::from_millis(u64::from(params.session_ms));
+    if !(SESSION_MIN..=SESSION_MAX).contains(&session) {
+        let detail = format!(
+            "group.session_timeout_ms = {} is not between {} and {}",
+            params.session_ms,
+            SESSION_MIN.as_millis(),
+            SESSION_MAX.as_millis()
+        );
+        return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
+    }
+    Ok(session)
+}
+
+fn topics_of(join: &GroupJoin) -> Result<TopicPatterns, GroupError> {
+    TopicPatterns::new(join.topics.iter().map(|topic| topic.as_str()))
+        .map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))
+}
+
 impl ConsumerGroups {
-    /// Adds a member. Frames for it are sent to `frames`, until the membership is dropped or the
-    /// dispatcher closes the channel after an End frame.
-    pub(crate) async fn join(
+    /// The group that a member asks for. Creates it if the request is valid and there is none.
+    pub(crate) async fn group_to_join(
         &self,
         principal: &Principal,
         params: &GroupParams,
         join: &GroupJoin,
-        client: MemberClient,
-        frames: mpsc::Sender<Bytes>,
-    ) -> Result<Membership, GroupError> {
-        let session = Duration::from_millis(u64::from(params.session_ms));
-        if !(SESSION_MIN..=SESSION_MAX).contains(&session) {
-            let detail = format!(
-                "group.session_timeout_ms = {} is not between {} and {}",
-                params.session_ms,
-                SESSION_MIN.as_millis(),
-                SESSION_MAX.as_millis()
-            );
-            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
-        }
-        let topics = TopicPatterns::new(join.topics.iter().map(|topic| topic.as_str()))
-            .map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
+        client: &MemberClient,
+    ) -> Result<Arc<ConsumerGroup>, GroupError> {
+        session_timeout(params)?;
+        topics_of(join)?;
 
         let metadata = &self.shared.parts.metadata;
         let defaults = GroupDefaults::of_client(client.knows_deliveries);
-        let group = metadata
+        Ok(metadata
             .find_or_create_group(params.group.as_str(), &join.settings, principal, defaults)
-            .await?;
+            .await?)
+    }
+
+    /// Adds a member. Frames for it are sent to `frames`, until the membership is dropped or the
+    /// dispatcher closes the channel after an End frame.
+    pub(crate) async fn join(
+        &self,
+        group: Arc<ConsumerGroup>,
+        principal: &Principal,
+        (params, join): (&GroupParams, &GroupJoin),
+        client: MemberClient,
+        frames: mpsc::Sender<Bytes>,
+    ) -> Result<Membership, GroupError> {
+        let session = session_timeout(params)?;
+        let topics = topics_of(join)?;
+        let defaults = GroupDefaults::of_client(client.knows_deliveries);
         if group.settings.order != GroupOrder::Partition {
             self.refuse_compacted(&topics)?;
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorate_protocol::internal::levels::{ACCESS_RULES_LEVEL, TEAMS_LEVEL};
 use quorate_protocol::{
-    AccessRuleList, AccessRuleText, AccessRulesChanged, Bounded, ChangeAccessRules, Text, TopicName,
+    AccessRuleList, AccessRuleText, AccessRulesChanged, Bounded, ChangeAccessRules, GroupOwner,
+    Text, TopicName,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -142,6 +143,10 @@ impl Policy for AppliedPolicy {
 
     fn revocations(&self) -> Arc<Revocations> {
         Arc::clone(self.topology.borrow().revocations())
+    }
+
+    fn group_owner(&self, group: &str) -> Option<GroupOwner> {
+        Some(self.topology.borrow().consumer_group(group)?.owner.clone())
     }
 
     fn has_join_token(&self, id: u64) -> bool {

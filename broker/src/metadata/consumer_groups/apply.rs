@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_protocol::internal::levels::GROUP_ORIGIN_LEVEL;
-use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId};
+use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, GroupOwner};
 
 use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::consumer_groups::state::{
@@ -61,6 +61,26 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 
+    fn set_owner(
+        &mut self,
+        name: &str,
+        from: &GroupOwner,
+        to: GroupOwner,
+    ) -> Result<Effect, MetadataError> {
+        let known = self.topology.consumer_group(name);
+        let known = known.ok_or_else(|| unknown_group(name))?;
+        if known.owner != *from {
+            return Ok(self.unchanged());
+        }
+
+        let group = Arc::new(ConsumerGroup {
+            owner: to,
+            ..ConsumerGroup::clone(known)
+        });
+        let epoch = self.update_topology(|topology| topology.put_consumer_group(group));
+        Ok(Effect::Applied { epoch })
+    }
+
     pub(crate) fn apply_group(&mut self, command: GroupCommand) -> Result<Effect, MetadataError> {
         match command {
             GroupCommand::Create { name, .. }
@@ -73,6 +93,7 @@ impl State {
                 created_us,
                 settings,
                 author,
+                owner,
             } => {
                 if self.topology.consumer_groups.len() >= CONSUMER_GROUPS_MAX {
                     let detail = format!(
@@ -90,6 +111,7 @@ impl State {
                     settings,
                     later_partitions: self.later_partitions(),
                     authors: GroupAuthors::of_new_group(author),
+                    owner,
                 });
                 let epoch = self.update_topology(|topology| topology.put_consumer_group(group));
                 Ok(Effect::Applied { epoch })
@@ -117,6 +139,7 @@ impl State {
                 let epoch = self.update_topology(|topology| topology.put_consumer_group(group));
                 Ok(Effect::Applied { epoch })
             }
+            GroupCommand::SetOwner { name, from, to } => self.set_owner(&name, &from, to),
             GroupCommand::Pause { name, pause } => self.set_pause(&name, Some(pause)),
             GroupCommand::Resume { name } => self.set_pause(&name, None),
             GroupCommand::Use(mut uses) => {

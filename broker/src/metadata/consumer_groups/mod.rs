@@ -2,6 +2,7 @@
 
 mod apply;
 pub(super) mod defaults;
+pub(super) mod owner;
 pub(super) mod pause;
 mod requests;
 pub(super) mod state;

@@ -1,6 +1,6 @@
 //! The pause of a consumer group, and its encoding.
 
-use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::{ConsumerGroupId, PauseTimes};
 
 use crate::metadata::state::shared_map::SharedMap;
 use crate::partition::codec::{CodecError, Reader, Writer};
@@ -44,6 +44,12 @@ impl GroupPause {
             since_us: reader.u64()?,
             until_us: reader.flag()?.then(|| reader.u64()).transpose()?,
         })
+    }
+}
+
+impl From<GroupPause> for PauseTimes {
+    fn from(GroupPause { since_us, until_us }: GroupPause) -> Self {
+        Self { since_us, until_us }
     }
 }
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use quorate_protocol::internal::levels::{
-    GROUP_ORIGIN_LEVEL, GROUP_USES_LEVEL, GROUPS_LEVEL, PAUSE_LEVEL,
+    GROUP_ORIGIN_LEVEL, GROUP_OWNERS_LEVEL, GROUP_USES_LEVEL, GROUPS_LEVEL, PAUSE_LEVEL,
 };
 use quorate_protocol::{
-    ConsumerGroupId, ErrorCode, GroupSet, GroupSetting, GroupSettings, MetadataEpoch, SetGroup,
-    TopicName,
+    ConsumerGroupId, ErrorCode, GroupOwner, GroupSet, GroupSetting, GroupSettings, MetadataEpoch,
+    SetGroup, TopicName,
 };
 
 use crate::auth::Principal;
@@ -116,6 +116,11 @@ impl Metadata {
             created_us: self.shared.clock.now_micros(),
             settings,
             author: self.author(by),
+            owner: if self.feature_level() >= GROUP_OWNERS_LEVEL {
+                by.as_group_owner()
+            } else {
+                GroupOwner::Shared
+            },
         });
 
         let mut topology = self.watch();
@@ -191,6 +196,25 @@ impl Metadata {
         }
         let group = self.topology().consumer_group(name).cloned();
         group.ok_or_else(|| unknown_group(name))
+    }
+
+    /// Gives a consumer group another owner, unless its owner has changed meanwhile. Returns the
+    /// group as it is then.
+    pub(crate) async fn set_group_owner(
+        &self,
+        group: &ConsumerGroup,
+        owner: GroupOwner,
+    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
+        self.require_feature_level(GROUP_OWNERS_LEVEL).await?;
+
+        let command = GroupCommand::SetOwner {
+            name: group.name.clone(),
+            from: group.owner.clone(),
+            to: owner,
+        };
+        self.propose_and_apply(Command::Group(command)).await?;
+        let after = self.topology().consumer_group(&group.name).cloned();
+        after.ok_or_else(|| unknown_group(&group.name))
     }
 
     /// Pauses a consumer group, or with `None` resumes it.

@@ -4,8 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, GroupSetting, GroupSettings, Text};
+use quorate_protocol::{
+    ConsumerGroupId, ErrorCode, GroupId, GroupOwner, GroupSetting, GroupSettings, Text,
+};
 
+use crate::metadata::consumer_groups::owner::{decode_owner, encode_owner};
 use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::shared_map::SharedMap;
@@ -19,6 +22,9 @@ const AUTHOR: u8 = 4;
 const USE: u8 = 5;
 const PAUSE: u8 = 6;
 const RESUME: u8 = 7;
+/// `CREATE`, followed by an owner other than `Shared`. Needs feature level 10.
+const CREATE_OWNED: u8 = 8;
+const SET_OWNER: u8 = 9;
 /// Maximum number of consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
@@ -49,6 +55,8 @@ pub struct ConsumerGroup {
     pub later_partitions: Option<GroupId>,
     /// The principals that have chosen its settings.
     pub authors: GroupAuthors,
+    /// The clients that need no further right to join and change it.
+    pub owner: GroupOwner,
 }
 
 /// The principals that have chosen the settings of a consumer group. None of them is known for what
@@ -95,6 +103,13 @@ pub(crate) enum GroupCommand {
         created_us: u64,
         settings: GroupSettings,
         author: Option<String>,
+        owner: GroupOwner,
+    },
+    /// Replaces the owner of a group, unless that is no longer `from`. Needs feature level 10.
+    SetOwner {
+        name: String,
+        from: GroupOwner,
+        to: GroupOwner,
     },
     /// Deletes a group.
     Delete { name: String },
@@ -125,12 +140,23 @@ impl GroupCommand {
                 name,
                 created_us,
                 settings,
+                owner,
                 ..
             } => {
-                writer.u8(CREATE);
+                let is_owned = *owner != GroupOwner::Shared;
+                writer.u8(if is_owned { CREATE_OWNED } else { CREATE });
                 writer.text(name);
                 writer.u64(*created_us);
                 encode_settings(writer, &settings.to_texts());
+                if is_owned {
+                    encode_owner(writer, owner);
+                }
+            }
+            Self::SetOwner { name, from, to } => {
+                writer.u8(SET_OWNER);
+                writer.text(name);
+                encode_owner(writer, from);
+                encode_owner(writer, to);
             }
             Self::Delete { name } => {
                 writer.u8(DELETE);
@@ -168,11 +194,17 @@ impl GroupCommand {
             tag => (None, tag),
         };
         Ok(match tag {
-            CREATE => Self::Create {
+            CREATE | CREATE_OWNED => Self::Create {
                 name: decode_name(reader)?,
                 created_us: reader.u64()?,
                 settings: decode_settings(reader)?,
                 author,
+                owner: decode_first_owner(reader, tag)?,
+            },
+            SET_OWNER if author.is_none() => Self::SetOwner {
+                name: decode_name(reader)?,
+                from: decode_owner(reader)?,
+                to: decode_owner(reader)?,
             },
             DELETE if author.is_none() => Self::Delete {
                 name: decode_name(reader)?,
@@ -223,6 +255,7 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
             settings: decode_settings(reader)?,
             later_partitions: None,
             authors: GroupAuthors::default(),
+            owner: GroupOwner::Shared,
         };
         let before = groups.last_key_value();
         if before.is_some_and(|(before, _)| *before >= group.name) {
@@ -283,6 +316,16 @@ pub(crate) fn decode_uses(reader: &mut Reader<'_>) -> Result<LastUses, CodecErro
         uses.insert(group, reader.u64()?);
     }
     Ok(uses)
+}
+
+fn decode_first_owner(reader: &mut Reader<'_>, tag: u8) -> Result<GroupOwner, CodecError> {
+    if tag == CREATE {
+        return Ok(GroupOwner::Shared);
+    }
+    match decode_owner(reader)? {
+        GroupOwner::Shared => Err(CodecError::Invalid("a new group lacks its owner")),
+        owner => Ok(owner),
+    }
 }
 
 fn decode_author(reader: &mut Reader<'_>) -> Result<Option<String>, CodecError> {

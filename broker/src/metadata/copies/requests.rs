@@ -4,8 +4,9 @@
 use quorate_protocol::internal::levels::{COPY_LEVEL, STANDBY_LEVEL};
 use quorate_protocol::{
     Bounded, ClusterChanged, CopyList, CopyMarks, CopyPromoted, CreateCopy, DefinedGroup,
-    DefinedGroups, ErrorCode, GroupSet, GroupSetting, GroupSettings, ListedCopy, MarkCopies,
-    PromoteCopy, RestoreGroup, Text, TopicCreated,
+    DefinedGroups, ErrorCode, GroupOwner, GroupOwners, GroupPauses, GroupSet, GroupSetting,
+    GroupSettings, ListedCopy, MarkCopies, PauseTimes, PromoteCopy, RestoreGroup,
+    RestoreGroupOwner, Text, TopicCreated,
 };
 
 use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
@@ -127,6 +128,55 @@ impl Metadata {
         }
     }
 
+    /// The owners of a page of groups. One that has just been deleted counts as unclaimed, which
+    /// opens it to nobody.
+    pub(crate) fn group_owners(&self, page: &DefinedGroups) -> GroupOwners {
+        let topology = self.topology();
+        let owners = page.groups.iter().map(|listed| {
+            let group = topology.consumer_group(listed.name.as_str());
+            group.map_or(GroupOwner::Unclaimed, |group| group.owner.clone())
+        });
+        GroupOwners {
+            owners: Bounded::clipped(owners),
+        }
+    }
+
+    /// The pauses of a page of groups.
+    pub(crate) fn group_pauses(&self, page: &DefinedGroups) -> GroupPauses {
+        let topology = self.topology();
+        let now_us = self.shared.clock.now_micros();
+        let pauses = page.groups.iter().map(|listed| {
+            let group = topology.consumer_group(listed.name.as_str())?;
+            let pause = topology.pause_of(group.id)?;
+            pause.is_active(now_us).then(|| PauseTimes::from(pause))
+        });
+        GroupPauses {
+            pauses: Bounded::clipped(pauses),
+        }
+    }
+
+    /// Gives a consumer group the owner that it has in another cluster.
+    pub(crate) async fn restore_group_owner(
+        &self,
+        request: &RestoreGroupOwner,
+    ) -> Result<ClusterChanged, MetadataError> {
+        // A broker that is behind would take an earlier owner for the present one.
+        self.shared.proposer.catch_up().await?;
+        let name = request.name.as_str();
+        let known = self.topology().consumer_group(name).cloned();
+        let mut group = known.ok_or_else(|| unknown_group(name))?;
+
+        let changed = group.owner != request.owner;
+        // A client can claim the group in between, but only once.
+        while group.owner != request.owner {
+            group = self.set_group_owner(&group, request.owner.clone()).await?;
+        }
+        Ok(ClusterChanged {
+            changed,
+            detail: Text::default(),
+        })
+    }
+
     /// Creates a consumer group as another cluster has it. The administrator does not become the
     /// author of its settings: they would take effect with rights that their authors do not have.
     pub(crate) async fn restore_group(
@@ -148,6 +198,7 @@ impl Metadata {
                 created_us: wanted.created_us,
                 settings: settings.clone(),
                 author: author(&wanted.creator),
+                owner: GroupOwner::Shared,
             };
             self.propose_and_apply(Command::Group(create)).await?;
         }

@@ -17,6 +17,7 @@ use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, Replica
 use crate::metadata::access::state::{decode_rules, encode_rules};
 use crate::metadata::access::trial::AccessTrial;
 use crate::metadata::balancer::state::Balancing;
+use crate::metadata::consumer_groups::owner::{decode_owners, encode_owners, has_owners};
 use crate::metadata::consumer_groups::pause::{decode_pauses, encode_pauses};
 use crate::metadata::consumer_groups::state::{
     decode_groups, decode_later_fields, decode_uses, encode_groups, encode_later_fields,
@@ -87,6 +88,8 @@ const GROUP_USES: u8 = 25;
 const ISSUERS: u8 = 26;
 /// Feature level 7.
 const GROUP_PAUSES: u8 = 27;
+/// Feature level 10.
+const GROUP_OWNERS: u8 = 28;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -221,6 +224,10 @@ fn encode_later_parts(writer: &mut Writer, state: &State) {
     if !state.topology.group_pauses.is_empty() {
         writer.u8(GROUP_PAUSES);
         encode_pauses(writer, &state.topology.group_pauses);
+    }
+    if has_owners(&state.topology) {
+        writer.u8(GROUP_OWNERS);
+        encode_owners(writer, &state.topology);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -409,6 +416,10 @@ fn decode_later_parts(
     if part == GROUP_PAUSES {
         let pauses = decode_pauses(reader, state.topology.consumer_groups.len())?;
         Arc::make_mut(&mut state.topology).group_pauses = pauses;
+        part = reader.u8()?;
+    }
+    if part == GROUP_OWNERS {
+        decode_owners(reader, Arc::make_mut(&mut state.topology))?;
         part = reader.u8()?;
     }
     match part {

@@ -557,6 +557,7 @@ mod tests {
                 created_us: 1_700_000_000_000_000,
                 settings: GroupSettings::default(),
                 author: None,
+                owner: quorate_protocol::GroupOwner::Shared,
             }),
             Command::Group(GroupCommand::Alter {
                 name: "billing".into(),

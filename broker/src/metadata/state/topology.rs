@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_protocol::{
-    BrokerId, ByteSize, ClusterId, ConsumerGroupId, GroupId, GroupTag, PartitionId, ReplicaId,
-    StorageId, TopicId, TopicName, TopicSettings, matches_pattern,
+    BrokerId, ByteSize, ClusterId, ConsumerGroupId, GroupId, GroupTag, PartitionId, PauseTimes,
+    ReplicaId, StorageId, TopicId, TopicName, TopicSettings, matches_pattern,
 };
 
 use crate::auth::{AccessRules, Revocations};
@@ -288,6 +288,12 @@ impl Topology {
     /// The last pause of a group that was not resumed. Its time may be over.
     pub(crate) fn pause_of(&self, id: ConsumerGroupId) -> Option<GroupPause> {
         self.group_pauses.get(&id).copied()
+    }
+
+    /// The last pause of a consumer group. Its time may be over.
+    #[must_use]
+    pub fn pause_times(&self, group: &ConsumerGroup) -> Option<PauseTimes> {
+        self.pause_of(group.id).map(PauseTimes::from)
     }
 
     pub(crate) fn consumer_group_by_id(&self, id: ConsumerGroupId) -> Option<&Arc<ConsumerGroup>> {

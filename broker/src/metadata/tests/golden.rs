@@ -6,8 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use quorate_protocol::{
-    BrokerId, ByteSize, ChangeBalancing, ConsumerGroupId, GroupSetting, GroupSettings, MoveReason,
-    ProducerId, StorageId, Text, TopicId, TopicName, TopicSettings,
+    BrokerId, ByteSize, ChangeBalancing, ConsumerGroupId, GroupOwner, GroupSetting, GroupSettings,
+    MoveReason, ProducerId, StorageId, Text, TopicId, TopicName, TopicSettings,
 };
 
 use crate::auth::{AccessRule, Actions, PrincipalKey, Revocation};
@@ -318,6 +318,7 @@ fn names_uses_and_issuers_have_stable_bytes() {
             ..GroupSettings::default()
         },
         author: None,
+        owner: GroupOwner::Shared,
     };
     state.apply(Command::Group(create)).unwrap();
     for (sequence, (name, command)) in (90..).zip(changes) {
@@ -350,6 +351,7 @@ fn pauses_have_stable_bytes_and_end_with_their_group() {
         created_us: 1,
         settings,
         author: None,
+        owner: GroupOwner::Shared,
     };
     apply(&mut state, Command::RaiseLevel { level: 7 });
     apply(&mut state, Command::Group(create));
@@ -368,6 +370,37 @@ fn pauses_have_stable_bytes_and_end_with_their_group() {
     assert_eq!(apply(&mut state.clone(), resume), None);
     let delete = Command::Group(GroupCommand::Delete { name: name() });
     assert_eq!(apply(&mut state, delete), None);
+}
+
+#[test]
+fn owners_have_stable_bytes_and_the_first_claim_wins() {
+    let application = |name| GroupOwner::Application(Text::clipped(name));
+    let claim = |name| {
+        Command::Group(GroupCommand::SetOwner {
+            name: "billing".to_owned(),
+            from: GroupOwner::Unclaimed,
+            to: application(name),
+        })
+    };
+    let create = Command::Group(GroupCommand::Create {
+        name: "billing".to_owned(),
+        created_us: 1,
+        settings: GroupSettings::default(),
+        author: Some("admin/root".to_owned()),
+        owner: GroupOwner::Unclaimed,
+    });
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 10 }).unwrap();
+
+    let create = check_command("command.create_owned_group", 102, create);
+    state.apply(create).unwrap();
+    let first = check_command("command.set_group_owner", 103, claim("client/billing"));
+    state.apply(first).unwrap();
+    state.apply(claim("client/web")).unwrap();
+
+    let group = state.topology.consumer_group("billing").unwrap();
+    assert_eq!(group.owner, application("client/billing"));
+    check_checkpoint("checkpoint.v2.owners", &state);
 }
 
 #[test]

@@ -74,6 +74,7 @@ fn largest_metadata_fits_into_a_checkpoint() {
             settings,
             later_partitions: None,
             authors: GroupAuthors::of_new_group(Some("x".repeat(160))),
+            owner: quorate_protocol::GroupOwner::Application(Text::clipped(&"x".repeat(160))),
         }));
     }
     let deleted = DeletedGroup {

@@ -126,7 +126,7 @@ impl Session {
                     topic: grant.topic.as_deref(),
                     group: grant.group.as_deref(),
                 };
-                rules.decide(self.identity(), access).is_ok()
+                authorizer.decide(self.identity(), access).is_ok()
             };
             let is_concerned = checked.replace(rules.version).is_none_or(|earlier| {
                 last_change

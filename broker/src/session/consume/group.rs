@@ -15,9 +15,12 @@ use quorate_protocol::{
 };
 use tokio::sync::mpsc;
 
-use crate::consumer_groups::{GroupError, MemberClient, Membership};
+use crate::audit::AuditedAction;
+use crate::consumer_groups::{MemberClient, Membership};
+use crate::metadata::ConsumerGroup;
 use crate::quotas::Direction;
 use crate::session::connection::{Session, open};
+use crate::session::requests::group_rights::admit;
 use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::ReceivedFrame;
 
@@ -80,7 +83,11 @@ pub(crate) async fn serve(
     let groups = session.service().consumer_groups();
     let process = client.process.clone();
     // Boxed, so that an idle member does not keep the memory of joining.
-    let joining = Box::pin(groups.join(session.identity(), &params, &join, client, frames));
+    let joining = Box::pin(async {
+        let group = admitted_group(session, &params, &join, &client).await?;
+        let joining = groups.join(group, session.identity(), (&params, &join), client, frames);
+        Ok(joining.await?)
+    });
     let joined = joining.await;
     drop(join);
     match joined {
@@ -100,8 +107,37 @@ pub(crate) async fn serve(
             );
             ended
         }
-        Err(GroupError { code, detail }) => end(stream, &Refusal::new(code, detail)).await,
+        Err(refusal) => end(stream, &refusal).await,
     }
+}
+
+/// Finds or creates the group, and checks the member against its owner.
+async fn admitted_group(
+    session: &Session,
+    params: &GroupParams,
+    join: &GroupJoin,
+    client: &MemberClient,
+) -> Result<Arc<ConsumerGroup>, Refusal> {
+    let groups = session.service().consumer_groups();
+    let finding = groups.group_to_join(session.identity(), params, join, client);
+    let group = finding.await?;
+
+    let check = || async {
+        admit(session, groups.group(&group.name)?).await?;
+        // Another application may have created or claimed the group since the first check.
+        let consume = Access::to(Permission::Subscribe).in_group(&group.name);
+        let mut topics = join.topics.iter();
+        topics.try_for_each(|topic| session.check(consume.on(topic.as_str())))
+    };
+    session.confirmed(check).await.inspect_err(|refusal| {
+        if refusal.code == ErrorCode::AUTHORIZATION_FAILED {
+            let consume = Access::to(Permission::Subscribe).in_group(&group.name);
+            let action = AuditedAction::new(consume.permission.name(), consume);
+            let failure = (refusal.code, refusal.detail.as_str());
+            session.requester().record(action, Some(failure));
+        }
+    })?;
+    Ok(group)
 }
 
 /// What the member says about itself, and its request. `None` if the stream ends first.
@@ -215,7 +251,7 @@ fn adapt_settings(session: &Session, name: &str, membership: &Membership, frames
         // Suggested rules have to allow these too.
         let topics = member.topics.as_slice().iter().map(String::as_str);
         for (_, access) in side_effects(&group.settings, topics) {
-            if rules.decide(&member.principal, access).is_ok() {
+            if rules.decide(&member.principal, access, None).is_ok() {
                 let used = session.service().authorizer().used();
                 used.note(&member.principal, access.permission, access.topic);
             }

@@ -1,8 +1,8 @@
 //! Executes requests about access rules and revocations.
 
 use quorate_protocol::{
-    AccessRuleList, AccessRulesChanged, AccessTested, AccessTrial, AccessTrialEnded, Bounded,
-    ChangeAccessRules, ChangeRevocation, EndAccessTrial, ListAccessRules, ListRevocations,
+    Access, AccessRuleList, AccessRulesChanged, AccessTested, AccessTrial, AccessTrialEnded,
+    Bounded, ChangeAccessRules, ChangeRevocation, EndAccessTrial, ListAccessRules, ListRevocations,
     ListUsedAccess, Permission, RevocationChanged, RevocationList, ShowAccessTrial, TestAccess,
     Text, TryAccessRules, UsedAccessList, UsedAccessText,
 };
@@ -143,7 +143,9 @@ pub(super) fn test(session: &Session, wanted: &TestAccess) -> Result<AccessTeste
     let rules = session.service().metadata().access_rules();
     let tested = match wanted.on.as_str().strip_prefix(GROUP_PREFIX) {
         Some(group) if matches!(permission, Permission::Subscribe | Permission::Describe) => {
-            rules.check_group(&principal, *permission, group)
+            let access = Access::to(*permission).in_group(group);
+            let owner = session.service().authorizer().owner_in(access);
+            rules.check_group(&principal, access, owner.as_ref())
         }
         Some(_) => {
             return Err(invalid(

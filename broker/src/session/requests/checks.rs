@@ -3,14 +3,14 @@
 use quorate_protocol::{Access, CheckGrowth, ClusterChanged, Permission, SetGroup, Text};
 
 use crate::session::connection::Session;
-use crate::session::requests::groups;
+use crate::session::requests::group_rights;
 use crate::session::stream::Refusal;
 
 pub(super) async fn group_rights(
     session: &Session,
     wanted: &SetGroup,
 ) -> Result<ClusterChanged, Refusal> {
-    groups::check_set(session, wanted).await?;
+    group_rights::check_set(session, wanted).await?;
     Ok(unchanged())
 }
 

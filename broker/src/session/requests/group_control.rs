@@ -5,7 +5,9 @@ use quorate_protocol::{
 };
 
 use crate::metadata::GroupPause;
-use crate::session::requests::groups::{check_new_position, check_owner, check_skipping};
+use crate::session::requests::group_rights::{
+    check_new_position, check_skipping, check_whole_group,
+};
 use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 
@@ -45,7 +47,7 @@ async fn store(
     pause: Option<GroupPause>,
 ) -> Result<MetadataEpoch, Refusal> {
     let group = running.session.service().consumer_groups().group(name)?;
-    check_owner(running.session, &group).await?;
+    check_whole_group(running.session, &group).await?;
     Ok(running.metadata.set_group_pause(name, pause).await?)
 }
 

@@ -8,7 +8,9 @@ use quorate_protocol::{
 };
 
 use crate::consumer_groups::MoveKind;
-use crate::session::requests::groups::{check_new_position, check_owner, check_skipping};
+use crate::session::requests::group_rights::{
+    check_new_position, check_skipping, check_whole_group,
+};
 use crate::session::requests::running::Running;
 use crate::session::stream::Refusal;
 
@@ -27,7 +29,7 @@ pub(super) async fn execute(
     let groups = session.service().consumer_groups();
     let group = groups.group(wanted.name.as_str())?;
     if wanted.topic.is_empty() {
-        check_owner(session, &group).await?;
+        check_whole_group(session, &group).await?;
     }
     check_new_position(session, &group).await?;
     if kind == MoveKind::Replay {

@@ -1,157 +1,24 @@
 //! Executes requests about consumer groups.
-//!
-//! The table of operations checks the topic and the name that a request has. Which topics a group
-//! consumes is known to the leaders of their partitions only, so that is checked here.
-
-use std::sync::Arc;
 
 use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
     Access, AnswerDeliveries, AnswerLeases, AsideList, Body, Bounded, ChangeGroup, ChangeJob,
-    CountRemovedJobs, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode, FEATURE_DELIVERIES,
-    GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
-    GroupSettings, GroupStatuses, GroupSurvey, GroupWork, HoldMode, JobChanged, JobDetails,
-    JobList, LeasesAnswered, ListAside, ListGroupMembers, ListGroups, ListJobs, ListParked,
-    LoansSettled, MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup,
-    SettleLoans, SurveyGroup, TaggedReply, Text, TopicName,
+    CountRemovedJobs, DefinedGroups, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode,
+    FEATURE_DELIVERIES, GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers,
+    GroupSet, GroupStatuses, GroupSurvey, GroupWork, HoldMode, JobChanged, JobDetails, JobList,
+    LeasesAnswered, ListAside, ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled,
+    MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup, SettleLoans,
+    SurveyGroup, TaggedReply, TopicName,
 };
 
-use crate::consumer_groups::{ConsumerGroups, JobAction, Viewer};
-use crate::metadata::{ConsumerGroup, GroupDefaults};
+use crate::consumer_groups::JobAction;
+use crate::metadata::GroupDefaults;
 use crate::session::connection::Session;
+use crate::session::requests::group_rights::{
+    admit, check_set, check_skipping, check_whole_group, groups, viewer, viewer_of,
+};
 use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
-
-fn groups(session: &Session) -> &ConsumerGroups {
-    session.service().consumer_groups()
-}
-
-fn refuse(session: &Session, permission: Permission, what: &str) -> Refusal {
-    session.service().authorizer().count_refusal(permission);
-    let detail = format!("{} may not {what}", session.identity().short_name());
-    Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail)
-}
-
-fn viewer(session: &Session) -> Viewer<'_> {
-    Viewer::new(session.identity(), session.service().authorizer().rules())
-}
-
-/// A viewer for this group, if the client may see it.
-async fn viewer_of<'a>(session: &'a Session, name: &Text<128>) -> Result<Viewer<'a>, Refusal> {
-    let viewer = viewer(session);
-    let group = groups(session).group(name.as_str())?;
-    if viewer.sees_all
-        || viewer.shares_author(&group)
-        || groups(session)
-            .consumes_any(&group, |topic| viewer.sees_topic(topic))
-            .await?
-    {
-        return Ok(viewer);
-    }
-    let what = format!("see the consumer group {name}: it consumes none of its topics");
-    Err(refuse(session, Permission::DescribeGroup, &what))
-}
-
-/// Refuses a change of a whole group, unless the client may consume all topics that the group does.
-pub(super) async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
-    let topology = session.service().topology();
-    let manage = Permission::ManageGroup;
-    session.check(Access::to(manage).in_group(&group.name))?;
-    let is_own = |topic: &str| session.may(&topology, manage, topic);
-    if is_own("*") {
-        return Ok(());
-    }
-    let reason = if groups(session)
-        .consumes_any(group, |topic| !is_own(topic))
-        .await?
-    {
-        "it consumes a topic that this client may not consume; name one topic to reset or redrive it, or use another group"
-    } else if viewer(session).shares_author(group)
-        || groups(session).consumes_any(group, is_own).await?
-    {
-        return Ok(());
-    } else {
-        "it was made for other topics"
-    };
-    let what = format!("change the consumer group {}: {reason}", group.name);
-    Err(refuse(session, manage, &what))
-}
-
-/// A reset gives a group positions in a topic. In another team's group, these would lock that team
-/// out of changing it.
-pub(super) async fn check_new_position(
-    session: &Session,
-    group: &ConsumerGroup,
-) -> Result<(), Refusal> {
-    let viewer = viewer(session);
-    let creator = group.authors.group.as_deref();
-    let is_of_a_team = creator.is_some_and(|name| name.starts_with("client/"));
-    if !is_of_a_team
-        || viewer.shares_author(group)
-        || groups(session)
-            .consumes_any(group, |topic| viewer.sees_topic(topic))
-            .await?
-    {
-        return Ok(());
-    }
-    let what = format!(
-        "change the consumer group {}: it was made for other topics",
-        group.name
-    );
-    Err(refuse(session, Permission::ManageGroup, &what))
-}
-
-/// Skipping records in a group with `release` deletes them.
-pub(super) fn check_skipping(
-    session: &Session,
-    group: &ConsumerGroup,
-    topic: &str,
-) -> Result<(), Refusal> {
-    let topology = session.service().topology();
-    let names = topology.topics().map(|topic| topic.name.as_str());
-    let mut concerned = names.filter(|name| {
-        (topic.is_empty() || *name == topic)
-            && groups(session).releases(group, name, session.identity().trust_domain())
-    });
-    let checked =
-        concerned.try_for_each(|name| session.check(Access::to(Permission::Delete).on(name)));
-    checked.map_err(|refusal| refusal.needed_by("release"))
-}
-
-/// Refuses `release` and `dead_letter` unless the client is authorized for their effects in all
-/// topics that the group consumes.
-async fn check_settings(
-    session: &Session,
-    group: Option<&Arc<ConsumerGroup>>,
-    wanted: &SetGroup,
-) -> Result<(), Refusal> {
-    let mut settings = GroupSettings::default();
-    settings.apply(&wanted.settings).map_err(invalid)?;
-    if !settings.dead_letter.is_empty() {
-        let publish = Access::to(Permission::Publish).on(settings.dead_letter.as_str());
-        session
-            .check(publish)
-            .map_err(|refusal| refusal.needed_by("dead_letter"))?;
-    }
-    if !settings.release {
-        return Ok(());
-    }
-    session
-        .check(Access::to(Permission::Delete))
-        .map_err(|refusal| refusal.needed_by("release"))?;
-    let topology = session.service().topology();
-    let is_kept = |topic: &str| !session.may(&topology, Permission::Delete, topic);
-    if let Some(group) = group
-        && groups(session).consumes_any(group, is_kept).await?
-    {
-        let what = format!(
-            "delete records of all topics that group {} consumes",
-            group.name
-        );
-        return Err(refuse(session, Permission::Delete, &what).needed_by("release"));
-    }
-    Ok(())
-}
 
 /// `fit`: the page may end early, so that it fits a frame.
 pub(super) async fn list(session: &Session, wanted: &ListGroups, fit: bool) -> GroupList {
@@ -165,6 +32,16 @@ pub(super) fn add_list_details(session: &Session, reply: &mut TaggedReply) {
     };
     reply.add(&groups(session).last_uses(&list));
     reply.add(&groups(session).statuses(&list, &viewer(session)));
+}
+
+/// Adds the owners and the pauses to a page of definitions.
+pub(super) fn add_definition_details(session: &Session, reply: &mut TaggedReply) {
+    let Ok(page) = DefinedGroups::from_bytes(reply.reply.body.as_bytes()) else {
+        unreachable!("the body was encoded from a page of definitions");
+    };
+    let metadata = session.service().metadata();
+    reply.add(&metadata.group_owners(&page));
+    reply.add(&metadata.group_pauses(&page));
 }
 
 /// Adds the earlier attempts to a page of jobs, unless the group has just been deleted.
@@ -307,7 +184,7 @@ pub(super) async fn survey(
 ) -> Result<GroupSurvey, Refusal> {
     // Otherwise a change of only the client's topics would look like a change of the whole group.
     if wanted.for_change && wanted.topic.is_empty() {
-        check_owner(session, &*groups(session).group(wanted.name.as_str())?).await?;
+        check_whole_group(session, &*groups(session).group(wanted.name.as_str())?).await?;
     }
     Ok(groups(session).survey(wanted, &viewer(session))?)
 }
@@ -332,19 +209,6 @@ pub(super) async fn drop_parked(
     Ok(dropped)
 }
 
-/// Checks the rights that depend on the topics and the settings of the group.
-pub(super) async fn check_set(session: &Session, wanted: &SetGroup) -> Result<(), Refusal> {
-    let known = session
-        .service()
-        .topology()
-        .consumer_group(wanted.name.as_str())
-        .cloned();
-    if let Some(group) = &known {
-        check_owner(session, group).await?;
-    }
-    check_settings(session, known.as_ref(), wanted).await
-}
-
 pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<GroupSet, Refusal> {
     let (session, request) = (running.session, running.number);
     check_set(session, wanted).await?;
@@ -354,6 +218,9 @@ pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<Grou
         .metadata
         .create_or_alter_group(wanted, session.identity(), defaults)
         .await?;
+    if wanted.create {
+        admit(session, groups(session).group(wanted.name.as_str())?).await?;
+    }
     if set.changed {
         let group = wanted.name.as_str();
         tracing::info!(session = %session.id(), request, group, "settings of the consumer group stored");
@@ -369,7 +236,7 @@ pub(super) async fn change(
     let group = groups(session).group(wanted.name.as_str())?;
     // A deletion concerns all topics, whichever the request names.
     if wanted.topic.is_empty() || wanted.kind == GroupChangeKind::DELETE {
-        check_owner(session, &group).await?;
+        check_whole_group(session, &group).await?;
     }
     if wanted.kind == GroupChangeKind::REDRIVE {
         running.audit_intent().await;
@@ -392,6 +259,9 @@ fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, 
     })?;
     // The topic may have been unknown when the request was authorized.
     session.check(Access::to(Permission::Subscribe).on(topic.name.as_str()))?;
+    // Unlike a join, an answer does not make its sender the owner of an unclaimed group.
+    let change = Access::to(Permission::ManageGroup).in_group(wanted.group.as_str());
+    session.check(change.on(topic.name.as_str()))?;
     Ok(topic.name.as_str().to_owned())
 }
 

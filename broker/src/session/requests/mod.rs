@@ -9,6 +9,7 @@ mod cluster;
 mod gateway;
 mod group_control;
 mod group_moves;
+pub(super) mod group_rights;
 mod groups;
 mod join;
 mod quotas;
@@ -183,6 +184,9 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
     }
     if let ClientRequest::DescribeGroupWork(wanted, _) = request {
         groups::add_status(session, wanted, reply);
+    }
+    if let ClientRequest::ListDefinedGroups(..) = request {
+        groups::add_definition_details(session, reply);
     }
     if let ClientRequest::ListCopies(..) = request {
         topics::add_marks(session, reply);
@@ -396,6 +400,9 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         }
         AddedRequest::ReplayGroup(r, rpc) => {
             rpc.reply(&group_moves::execute(at, r, MoveKind::Replay).await?)
+        }
+        AddedRequest::RestoreGroupOwner(r, rpc) => {
+            rpc.reply(&at.metadata.restore_group_owner(r).await?)
         }
         AddedRequest::CheckGroupRights(r, rpc) => {
             rpc.reply(&checks::group_rights(at.session, r).await?)
