@@ -165,10 +165,10 @@ pub(crate) static KEYS: [Key; 78] = [
     ),
     key(
         ("node", "initial_access"),
-        Form::Word(&["open", "closed"]),
-        KeyDefault::Value("open"),
-        "Whether a cluster that this broker bootstraps begins with the rule that allows every client everything, or without \
-         rules. It has no effect on an existing cluster.",
+        Form::Word(&["closed", "open"]),
+        KeyDefault::Value("closed"),
+        "Whether a cluster that this broker bootstraps begins without access rules, or is open: it then begins with a rule \
+         that allows every client everything. It has no effect on an existing cluster.",
     ),
     key(
         ("listeners", "client"),

@@ -2,6 +2,7 @@
 //! credentials from the CAs that it stores.
 
 pub(crate) mod admin_context;
+pub(crate) mod initial_access;
 pub(crate) mod local_admin;
 pub(crate) mod new_broker;
 pub(crate) mod service;

@@ -73,8 +73,8 @@ pub(crate) struct NewBroker<'a> {
     pub(crate) name: &'a str,
     /// All brokers that the configuration names; none for the first one of a cluster.
     pub(crate) members: Vec<KnownBroker>,
-    /// Whether the broker bootstraps a cluster without access rules.
-    pub(crate) bootstraps_closed: bool,
+    /// `node.initial_access` of a broker that bootstraps a cluster.
+    pub(crate) initial_access: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -340,7 +340,7 @@ impl Machine {
                 cluster: broker.cluster,
                 zone: self.zone.as_deref(),
                 data_dir: directories.data.clone(),
-                initial_access: broker.bootstraps_closed.then_some("closed"),
+                initial_access: broker.initial_access,
                 // The service may lose its data and its membership file with one disk, and the
                 // first broker lists no peers, so it must not bootstrap again on its own.
                 bootstrap: (directories.service.is_some() && broker.members.is_empty())

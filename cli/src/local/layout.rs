@@ -256,6 +256,7 @@ impl Layout {
             ("name", Value::String(name(id))),
             ("cluster", Value::String(CLUSTER.to_owned())),
             ("data_dir", text(&self.data_dir(id))),
+            ("initial_access", Value::String("open".to_owned())),
         ]);
         node.extend(
             self.ports

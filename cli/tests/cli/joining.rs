@@ -136,7 +136,7 @@ fn closed_cluster_keeps_the_rules_of_its_administrators() {
     let home = Home::new();
     let ports = ReservedPorts::take();
     let port = ports.to_string();
-    let create = ["cluster", "create", "prod", "--closed", "--dir", "etc"];
+    let create = ["cluster", "create", "prod", "--dir", "etc"];
     let created =
         home.json(&[&create[..], &["--advertise", "127.0.0.1", "--port", &port]].concat());
     let broker = serve(&home, &created);
@@ -145,6 +145,27 @@ fn closed_cluster_keeps_the_rules_of_its_administrators() {
     drop(broker);
     let _broker = serve(&home, &created);
     assert_eq!(home.json(&["acl", "list"])["rules"], opened["rules"]);
+}
+
+#[quorate_tests::test]
+fn new_cluster_is_open_only_on_request() {
+    for (option, rules) in [(Some("--open"), 1), (Some("--closed"), 0), (None, 0)] {
+        let home = Home::new();
+        let ports = ReservedPorts::take();
+        let port = ports.to_string();
+        let mut create = vec!["cluster", "create", "prod", "--dir", "etc"];
+        create.extend(["--advertise", "127.0.0.1", "--port", &port]);
+        create.extend(option);
+
+        let _broker = serve(&home, &home.json(&create));
+
+        let listed = home.json(&["acl", "list"]);
+        assert_eq!(
+            listed["rules"].as_array().unwrap().len(),
+            rules,
+            "{option:?}"
+        );
+    }
 }
 
 #[quorate_tests::test]

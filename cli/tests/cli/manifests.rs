@@ -45,7 +45,7 @@ fn assert_closed(home: &Home, authority: &Path, client: u16) {
 fn pods_start_twice_with_the_same_arguments() {
     let home = Home::new();
     let root = home.path("pod");
-    let printed = print(&home, &["--name", "prod", "--closed"]).stdout;
+    let printed = print(&home, &["--name", "prod"]).stdout;
     assert!(printed.contains("args: [serve, --config, /etc/quorate/quorate.toml, --init]"));
     let authority = root.join("authority");
     let made = [

@@ -117,6 +117,7 @@ impl ClusterFiles {
             ("name", broker_name(id).into()),
             ("cluster", self.certificates.cluster.as_str().into()),
             ("data_dir", text(&self.data_dir(id)).into()),
+            ("initial_access", "open".into()),
         ]);
         let listeners = table([("client", ANY_PORT.into()), ("peer", ANY_PORT.into())]);
         let tls = [

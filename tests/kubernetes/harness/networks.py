@@ -134,7 +134,7 @@ def hosts(cluster: Cluster, binary: Path, work: Path) -> None:
     subprocess.run(["nft", "-f", "-"], input=NO_UDP, text=True, check=True)
     laptop = Terminal(cluster, binary, work / "laptop", PAGE)
     join = in_page(f"quorate join {TOKEN} --set client.tunnel={SHARED}:4750")
-    laptop.run(join.replace(TOKEN, first.quorate("cert token --name shop")))
+    laptop.run(join.replace(TOKEN, first.quorate("cert token --name shop --consume orders")))
     doctor_shows(laptop, f"through the tunnel at {SHARED}:4750", 2)
 
     in_page("ssh -N -L 14750:host1:4750 ")

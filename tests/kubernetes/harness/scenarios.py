@@ -15,8 +15,8 @@ from harness.cluster import Cluster
 from harness.manifests import Object
 from harness.terminal import CommandError, Terminal, wait_until
 
-PRINT = "quorate manifests kubernetes --name prod --closed --storage 100Gi"
-IMAGE = "--image registry.example.com/quorate:0.9.0"
+PRINT = "quorate manifests kubernetes --name prod --storage 100Gi"
+IMAGE = "--image registry.example.com/quorate:0.10.0"
 ISSUE = (
     "kubectl exec prod-1 -- quorate cert issue admin alice"
     " --ca /etc/quorate/authority --out /tmp/admin"

@@ -59,6 +59,7 @@ def write_configurations(directory: Path, brokers: range) -> dict[int, Addresses
             name = "{home.name}"
             cluster = "test"
             data_dir = "{home}/data"
+            initial_access = "open"
             [listeners]
             client = "{own.client}"
             peer = "{own.peer}"

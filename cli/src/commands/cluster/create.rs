@@ -9,6 +9,7 @@ use crate::client::contexts::Contexts;
 use crate::client::settings;
 use crate::failure::{Exit, Failure};
 use crate::host::admin_context::{AdminContext, SudoUser};
+use crate::host::initial_access::InitialAccess;
 use crate::host::new_broker;
 use crate::host::new_broker::{Machine, NewBroker};
 use crate::invocation::Invocation;
@@ -22,10 +23,8 @@ pub(crate) struct Arguments {
     /// Directory for configuration, certificates and CAs [default: /etc/quorate]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Start without access rules, so that clients are denied whatever an administrator has not
-    /// allowed [default: every client may do everything]
-    #[arg(long)]
-    closed: bool,
+    #[command(flatten)]
+    access: InitialAccess,
     /// Copy the CAs from this directory, the `authority.dir` of a lost cluster of the same name, so
     /// that the certificates of its clients stay valid [default: create new CAs]
     #[arg(long, value_name = "DIR")]
@@ -116,7 +115,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         id: 1,
         name: "broker-1",
         members: Vec::new(),
-        bootstraps_closed: arguments.closed,
+        initial_access: Some(arguments.access.setting()),
     };
     let config = machine.write_config(&directories, broker)?;
     let config = config.display().to_string();
@@ -151,10 +150,5 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
          then, for two more brokers: quorate cert token --role broker --uses 2 --ttl 1h",
         new_broker::next_step(&config, started, gateway.as_deref())
     ));
-    if !arguments.closed {
-        output.note(
-            "the cluster is open: every client may do everything, until: quorate acl remove 1",
-        );
-    }
     Ok(Exit::Done)
 }

@@ -12,6 +12,7 @@ use quorate_broker::config::Config;
 use crate::commands::manifests::certificates::CertificateParts;
 use crate::commands::manifests::identity::{IdentityParts, breaks_yaml, check_mounted};
 use crate::failure::{Exit, Failure};
+use crate::host::initial_access::InitialAccess;
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::server::audit_log::AuditFile;
@@ -73,10 +74,8 @@ pub(crate) struct Arguments {
     /// Container image, as named in your registry
     #[arg(long, value_name = "IMAGE", value_parser = image, default_value = concat!("quorate:", env!("CARGO_PKG_VERSION")))]
     image: String,
-    /// Start without access rules, so that clients are denied whatever an administrator has not
-    /// allowed [default: every client may do everything]
-    #[arg(long)]
-    closed: bool,
+    #[command(flatten)]
+    access: InitialAccess,
     /// Require an even spread of the pods over the zones, and give each broker the zone in its
     /// pod's label topology.kubernetes.io/zone
     #[arg(long)]
@@ -128,17 +127,14 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
         ("node.data_dir", "/var/lib/quorate/data"),
         ("listeners.client", "[::]:4747"),
         ("listeners.peer", "[::]:4748"),
+        ("node.initial_access", arguments.access.setting()),
         ("gateway.listen", "[::]:4750"),
     ];
     let hosts = arguments.extra_hosts.join(",");
     let hosts = (!hosts.is_empty()).then_some(("tls.extra_hosts", hosts.as_str()));
-    let closed = arguments
-        .closed
-        .then_some(("node.initial_access", "closed"));
     let own: Settings = own
         .into_iter()
         .chain(arguments.certificates().settings.iter().copied())
-        .chain(closed)
         .chain(hosts)
         .map(|(key, value)| (key.into(), value.into()))
         .collect();
@@ -146,7 +142,8 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
         let is_zone = arguments.zones && key == "node.zone";
         let is_mounted = arguments.tls_secret.is_some() && key == "tls.crl_file";
         let is_reserved = !is_mounted && RESERVED.iter().any(|start| key.starts_with(start));
-        if is_zone || own.contains_key(key) || is_reserved {
+        let differs = own.get(key).is_some_and(|own| own != value);
+        if is_zone || differs || is_reserved {
             let message = format!("--set cannot change `{key}`: the manifests set it");
             return Err(Failure::usage(message).with_help(
                 "leave it out, or edit the printed manifests with all that depends on it",
@@ -300,7 +297,7 @@ fn image(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(allowed) {
         Ok(text.to_owned())
     } else {
-        Err("expected an image such as registry.example.com/quorate:0.9.0".to_owned())
+        Err("expected an image such as registry.example.com/quorate:0.10.0".to_owned())
     }
 }
 
@@ -316,7 +313,7 @@ mod tests {
             brokers: 5,
             storage: "1Ti".to_owned(),
             image: "quorate:1".to_owned(),
-            closed: false,
+            access: InitialAccess::default(),
             zones: false,
             tls_secret: None,
             identity: None,
@@ -330,7 +327,7 @@ mod tests {
             GRACE_MARGIN,
         );
         assert!(
-            !text.contains('@') && !text.contains("initial_access"),
+            !text.contains('@') && text.contains(r#"initial_access = "closed""#),
             "{text}"
         );
         assert_eq!(text.matches("[[peers]]").count(), 5);

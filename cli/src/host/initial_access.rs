@@ -1,0 +1,20 @@
+//! The options that choose the access rules of a new cluster.
+
+/// Whether a new cluster is closed or open.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct InitialAccess {
+    /// Start with a rule that lets every client publish to, read and delete every topic
+    #[arg(long)]
+    open: bool,
+    /// Start without access rules, so that a client may do only what an administrator allows; this
+    /// is the default
+    #[arg(long, conflicts_with = "open")]
+    closed: bool,
+}
+
+impl InitialAccess {
+    /// The value of `node.initial_access`.
+    pub(crate) const fn setting(&self) -> &'static str {
+        if self.open { "open" } else { "closed" }
+    }
+}
