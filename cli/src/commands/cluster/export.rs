@@ -35,7 +35,7 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     let is_administrator = own_principal(client).await?.role() == Role::Admin;
     let mut definitions = present::topics(client).await?;
 
-    let mut listed = groups(&admin, is_administrator, output).await?;
+    let (mut listed, lacks_positions) = groups(&admin, is_administrator, output).await?;
     // The file must be one that these brokers, and the command of their version, accept.
     if admin.check_group_topics().is_err() {
         listed.iter_mut().for_each(|group| group.topics.clear());
@@ -52,7 +52,8 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     } else {
         None
     };
-    let is_partial = is_administrator && warn_of_hidden_topics(&admin, output).await?;
+    let lacks_topics = is_administrator && warn_of_hidden_topics(&admin, output).await?;
+    let is_partial = lacks_topics || lacks_positions;
 
     let text = file::text_of(&definitions, rules.as_deref())?;
     if output.is_json() {
@@ -66,18 +67,20 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     Ok(if is_partial { Exit::Partly } else { Exit::Done })
 }
 
+/// The groups, and whether they may consume further topics.
 async fn groups(
     admin: &Admin,
     is_administrator: bool,
     output: &Output,
-) -> Result<Vec<GroupSummary>, Failure> {
+) -> Result<(Vec<GroupSummary>, bool), Failure> {
     let listed = match admin.partial_groups().await {
         // A client that may consume no topic has no groups.
         Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED && !is_administrator => {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), false));
         }
         listed => listed?,
     };
+    let is_partial = listed.missing.is_some();
     match listed.missing {
         // Which groups a client sees depends on positions, which only the leaders know.
         Some(error) if !is_administrator => return Err(error.into()),
@@ -87,7 +90,7 @@ async fn groups(
         ),
         None => {}
     }
-    Ok(listed.found)
+    Ok((listed.found, is_partial))
 }
 
 /// The ids of rules differ between clusters, so they do not decide the order.
