@@ -7,7 +7,9 @@ import math
 import threading
 import uuid
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -90,8 +92,41 @@ def test_ids_and_keys_mean_what_they_mean_elsewhere(topic: str) -> None:
         client.publish(topic, "once", id=id, key="ann")
         assert client.publish(topic, "once", id=str(id)).duplicate
         assert len([*client.subscribe(topic, start="earliest", until="tail", only_key=b"ann")]) == 1
-        with pytest.warns(UserWarning, match="expect_newest=None"):
-            client.publish(topic, "x", expect_newest=None)
+
+
+def test_recognised_mistakes_are_refused(topic: str, tmp_path: Path) -> None:
+    soon = datetime.now(timezone.utc) + timedelta(seconds=3)
+    with blocking.Client() as client, blocking.Spool(tmp_path, topic) as spool:
+        for send in partial(client.publish, topic), client.producer(topic).send, spool.send:
+            with pytest.raises(quorate.InvalidArgumentError, match="empty name"):
+                send("x", id="")
+            with pytest.raises(quorate.InvalidArgumentError, match="expires before it is due"):
+                send("x", delay=4, expires_at=soon)
+        with pytest.raises(ValueError, match='write "none"'):
+            client.publish(topic, "x", key="ann", expect_newest=None)
+
+        assert client.read(topic).records == []
+
+
+def test_read_without_a_partition_covers_the_topic(topic: str) -> None:
+    with blocking.Client() as client:
+        client.admin.create_topic(topic, partitions=2)
+        for partition in 0, 1:
+            client.publish(topic, "x", partition=partition)
+
+        assert [record.partition for record in client.read(topic).records] == [0, 1]
+        assert [record.partition for record in client.read(topic, partition=1).records] == [1]
+
+
+def test_time_without_a_unit_deletes_and_skips_nothing(topic: str) -> None:
+    with blocking.Client() as client:
+        client.publish(topic, "kept")
+        client.admin.create_group(topic)
+
+        with pytest.raises(quorate.InvalidArgumentError, match="unit"):
+            client.admin.delete_records(topic, before="time:-30")
+        with pytest.raises(quorate.InvalidArgumentError, match="unit"):
+            client.admin.reset_group(topic, "time:-30")
 
 
 @pytest.mark.parametrize("face", ["async", "blocking"])

@@ -50,7 +50,8 @@ def test_messages_without_an_answer_have_an_unknown_outcome() -> None:
             await producer.flush()
         # Closing does not wait for a broker that is gone.
         sent = slow.send("abandoned")
-        assert await slow.close(timeout=0.1) == (0, 1)
+        with pytest.raises(quorate.ClosedError, match="1 message that has no receipt"):
+            await slow.close(timeout=0.1)
         with pytest.raises(quorate.ClosedError) as abandoned:
             await sent
         assert abandoned.value.outcome == "unknown"
@@ -62,7 +63,8 @@ def test_messages_without_an_answer_have_an_unknown_outcome() -> None:
         with pytest.raises(asyncio.CancelledError):
             await leaving
         assert time.monotonic() - began < 10
-        await client.close(timeout=0.1)
+        with pytest.raises(quorate.ClosedError, match="1 message that has no receipt"):
+            await client.close(timeout=0.1)
 
     asyncio.run(main())
 

@@ -123,6 +123,8 @@ def test_failed_sends_are_counted_by_their_codes(topic: str) -> None:
             producer._release()
             with pytest.raises(quorate.ClosedError) as closed:
                 await producer.flush()
+            with pytest.raises(quorate.ClosedError, match="no receipt"):
+                await client.close()
         return [failed.value.code, refused.value.code, closed.value.code]
 
     codes = asyncio.run(main())

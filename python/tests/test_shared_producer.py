@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from unittest import mock
 
 import pytest
@@ -110,18 +111,54 @@ def test_cancelled_flush_leaves_its_failure(topic: str) -> None:
     asyncio.run(main())
 
 
-def test_close_counts_unread_failures(topic: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_close_raises_unread_failures_once(topic: str) -> None:
     async def main() -> None:
         async with quorate.Client() as client, client.producer(topic) as producer:
             producer.send("unread", partition=_MISSING).cancel()
             with pytest.raises(quorate.Error, match="UnknownPartition"):
                 await producer.send("read", partition=_MISSING)
             producer.send("stored")
-            assert await producer.close() == (1, 1)
+            with pytest.raises(quorate.ClosedError, match=r"1 message that has no receipt.*7"):
+                await producer.close()
             assert await producer.close() == (0, 1)
 
     asyncio.run(main())
-    assert caplog.text.count("closed with 1 messages that have no receipt") == 1
+
+
+@pytest.mark.parametrize("count", [2, 3_000])
+@pytest.mark.parametrize("is_read", [False, True])
+def test_close_raises_only_futures_that_were_never_read(
+    topic: str, count: int, is_read: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client:
+            producer = await client.producer(topic)
+            futures = [producer.send("lost", partition=_MISSING) for _ in range(count)]
+            await producer.send("stored")
+            for future in futures if is_read else []:
+                with pytest.raises(quorate.Error):
+                    await future
+            del producer, futures
+
+    lost = pytest.raises(quorate.ClosedError, match=f"{count} messages")
+    with caplog.at_level("CRITICAL", "asyncio"), nullcontext() if is_read else lost:
+        asyncio.run(main())
+
+
+def test_loss_replaces_no_exception_and_waits_for_the_client(topic: str) -> None:
+    async def fail(client: quorate.Client) -> None:
+        async with client.producer(topic) as producer:
+            producer.send("lost", partition=_MISSING).cancel()
+            raise KeyError("own")
+
+    async def main() -> None:
+        client = await quorate.Client()
+        with pytest.raises(KeyError):
+            await fail(client)
+        with pytest.raises(quorate.ClosedError, match="no receipt"):
+            await client.close()
+
+    asyncio.run(main())
 
 
 def test_close_fails_all_flushes_that_wait() -> None:
@@ -131,8 +168,8 @@ def test_close_fails_all_flushes_that_wait() -> None:
             await cluster.kill(1)
             producer.send("lost").cancel()
             flushes = [asyncio.ensure_future(producer.flush()) for _ in range(3)]
-            reports = await asyncio.gather(producer.close(), producer.close(0))
-            assert list(reports) == [(0, 1), (0, 1)]
+            ends = await asyncio.gather(producer.close(), producer.close(0), return_exceptions=True)
+            assert sorted(isinstance(end, quorate.ClosedError) for end in ends) == [False, True]
             for flush in flushes:
                 with pytest.raises(quorate.ClosedError):
                     await flush

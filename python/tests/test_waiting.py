@@ -302,16 +302,14 @@ def test_close_waits_for_a_cancelled_publish(topic: str) -> None:
     asyncio.run(main())
 
 
-def test_close_logs_an_abandoned_publish(
-    topic: str, silent: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_close_raises_for_an_abandoned_publish(topic: str, silent: str) -> None:
     async def main() -> None:
         client = await quorate.Client(servers=silent, connect="lazy")
         await _cancel(client.publish(topic, "first"), when_complete=False)
-        await client.close(0)
+        with pytest.raises(quorate.ClosedError, match="1 message that has no receipt"):
+            await client.close(0)
 
     asyncio.run(main())
-    assert "closed with 1 messages that have no receipt" in caplog.text
 
 
 def test_refused_seek_loses_no_record(topic: str) -> None:

@@ -43,11 +43,8 @@ def work():
         group.run(lambda job: print("handled", file=sys.stderr) or group.stop())
 threading.Thread(target=work).start()
 """
-_LINGERING = "await client.producer(topic, linger_us='20s')"
 _CASES = {
     "no trouble": ("await (await client.producer(topic)).send('a')", None),
-    "unclosed": (f"producer = {_LINGERING}; producer.send('a')", "not delivered"),
-    "dropped": (f"({_LINGERING}).send('a')", "not delivered"),
     "unanswered": ("await drop_a_record()", "no answer"),
     "forked": (_IN_CHILD, "quorate in child: a record got no answer"),
     "stuck log handler": (_STUCK_LOG_HANDLER, "stuck"),

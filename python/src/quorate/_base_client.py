@@ -12,6 +12,7 @@ from typing import Any
 from quorate import _abi, _errors
 from quorate._errors import Error, Outcome
 from quorate._library import quick
+from quorate._losses import Losses
 from quorate._options import Value, first_host
 from quorate._resource import Resource
 
@@ -38,6 +39,8 @@ class BaseClient(ConnectingResource):
     def __init__(self) -> None:
         super().__init__()
         self._children: weakref.WeakSet[Resource] = weakref.WeakSet()
+        # Also those of producers that are closed or dropped.
+        self._producer_losses: set[Losses] = set()
         # Events that a producer has read before the program has asked for them.
         self._events: deque[dict[str, Any]] = deque(maxlen=_EVENTS_MAX)
         # The errors of the latest `delivery_failed` events, by partition, code and outcome.

@@ -112,9 +112,14 @@ def close_in_background(function: Callable[..., int], *arguments: object) -> Non
 
     Works in any thread, and in a destructor.
     """
+    start_in_background(function, *arguments)
+
+
+def start_in_background(function: Callable[..., int], *arguments: object) -> int:
+    """Starts a function that goes on when it is cancelled, and returns its first status."""
     queue = _new_queue()
     try:
-        _start(queue, 0, function, arguments)
+        return _start(queue, 0, function, arguments)
     finally:
         quick.quorate_completions_free(queue)
 

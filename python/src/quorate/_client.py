@@ -6,19 +6,20 @@ import asyncio
 import ctypes
 import math
 import time
-import warnings
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal
 
-from quorate import _abi, _arguments, _log, _options, _telemetry
+from quorate import _abi, _arguments, _exit, _log, _options, _telemetry
 from quorate._admin import Admin, Json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
 from quorate._calls import Call, close_in_background
+from quorate._errors import ClosedError, Error
 from quorate._group import Group, Listener
 from quorate._iterators import AsyncSteps
 from quorate._library import quick
+from quorate._losses import close_error
 from quorate._message import Columns, Data, Headers, Id, Message, Packed, as_bytes, encode
 from quorate._options import Position, Value
 from quorate._producer import Producer
@@ -79,6 +80,8 @@ class Client(BaseClient):
     ) -> None:
         super().__init__()
         self._context = context
+        # The losses that the library has found while it closed the client.
+        self._close_error: Error | None = None
         self._event_pauses: set[asyncio.Future[None]] = set()
         named = dict(zip(_options.IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
@@ -113,6 +116,7 @@ class Client(BaseClient):
 
     def _start_open(self, out: object) -> Call:
         _log.start()
+        _exit.start()
         with _options.client_config(self._context, self._options) as config:
             return Call(quick.quorate_connect, config.handle, -1, out)
 
@@ -146,7 +150,7 @@ class Client(BaseClient):
         The arguments are those of `Producer.send`. With `expect_end`, the message is stored at that
         offset or not at all: then it raises `PreconditionFailedError`. With `expect_newest`, it is
         stored only if the newest message of its key has that offset, or if the key has none:
-        `"none"`. Unlike in Rust, None is no condition, and gives a warning.
+        `"none"`. None raises `ValueError`, because it could mean that or no condition.
         """
         name = _arguments.text(topic, "topic")
         function, condition = _condition(expect_end, expect_newest)
@@ -242,19 +246,19 @@ class Client(BaseClient):
         self,
         topic: str,
         *,
-        partition: int = 0,
+        partition: int | None = None,
         start: Position | None = None,
         until: Position | None = None,
         limit: int | None = None,
         cursor: str | None = None,
     ) -> Read:
-        """A range of a partition's history.
+        """A range of a topic's history, one partition after the other.
 
         `await` it for one page, or go through all its records with `async for`.
 
         Args:
             topic: must exist.
-            partition: one partition of the topic.
+            partition: reads only this one. An offset needs it if the topic has several.
             start: as for `subscribe`, but `earliest` by default.
             until: as for `subscribe`, but `tail` by default.
             limit: the maximum number of records in a page.
@@ -328,7 +332,7 @@ class Client(BaseClient):
 
     async def _close_on_exit(self, *, interrupted: bool) -> None:
         # Each message has its delivery timeout, which a quota extends.
-        await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
+        await self._close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
     async def close(self, timeout: Duration = CLOSE_SECONDS) -> None:
         """Closes the groups, producers and subscriptions that are open, then the connections.
@@ -336,7 +340,27 @@ class Client(BaseClient):
         Waits at most `timeout` seconds for the receipts of messages that were sent, also by a
         cancelled `publish`. Closing again does nothing. If the task is cancelled, everything is
         closed in the background.
+
+        Raises:
+            ClosedError: a message has no receipt, and the program has not got an error for it from
+                its own call or future, a `flush` or an earlier `close`. The client is closed.
         """
+        await self._close(timeout)
+        self._raise_losses()
+
+    def _raise_losses(self) -> None:
+        if error := self._take_losses():
+            raise error
+
+    def _log_losses(self) -> None:
+        if error := self._take_losses():
+            _log.logger.warning("%s", error)
+
+    def _take_losses(self) -> Error | None:
+        of_library, self._close_error = self._close_error, None
+        return None if self._is_inherited() else close_error(self._producer_losses) or of_library
+
+    async def _close(self, timeout: Duration) -> None:
         limit = _arguments.time_limit(timeout)
         began = time.monotonic()
         if self._handle is None or self._is_inherited():
@@ -349,7 +373,7 @@ class Client(BaseClient):
             # Handlers of a group may still publish.
             await asyncio.gather(*(one.close() for one in children if isinstance(one, Group)))
             await asyncio.gather(
-                *(one.close(timeout) for one in list(self._children) if isinstance(one, Producer))
+                *(one._close(timeout) for one in list(self._children) if isinstance(one, Producer))
             )
         except BaseException:
             self._release()
@@ -359,12 +383,10 @@ class Client(BaseClient):
             return
         rest = None if limit is None else limit - (time.monotonic() - began)
         rest_ms = -1 if rest is None else _arguments.milliseconds(rest, "timeout")
-        report = _abi.CloseReport()
-        await Call(quick.quorate_close, handle, rest_ms, ctypes.byref(report))
-        if report.abandoned:
-            _log.logger.warning(
-                "the client was closed with %d messages that have no receipt", report.abandoned
-            )
+        try:
+            await Call(quick.quorate_close, handle, rest_ms, None)
+        except ClosedError as error:
+            self._close_error = error
         await _log.flush()
 
     def _release_children(self) -> int | None:
@@ -377,19 +399,18 @@ class Client(BaseClient):
 
     def _release(self) -> None:
         if (handle := self._release_children()) is not None:
-            _close(handle)
+            close_in_background(quick.quorate_close, handle, 0, None)
 
     def __del__(self) -> None:
-        self._release_unclosed(_close)
+        self._release_unclosed(_close_dropped)
 
 
 def _condition(end: int | None, newest: int | str | None) -> tuple[Any, tuple[int, ...]]:
     """The library's function for a publish, and its argument for the condition."""
     if newest is None and end is None:
-        warnings.warn(
-            'expect_newest=None stores the message whatever its key has; write "none" for a key '
-            "without a message, or leave the argument out",
-            stacklevel=3,
+        raise ValueError(
+            'expect_newest=None is no condition; write "none" for a key without a message, or '
+            "leave the argument out"
         )
     if newest is None or newest is _NO_CONDITION:
         if end is None:
@@ -419,5 +440,6 @@ def _range(
     return _options.of_section(section, {**ends, **options})
 
 
-def _close(handle: int) -> None:
-    close_in_background(quick.quorate_close, handle, 0, None)
+def _close_dropped(handle: int) -> None:
+    """Its messages get their full time, and the exit waits for them."""
+    close_in_background(quick.quorate_close, handle, -1, None)

@@ -7,7 +7,6 @@ may be waiting for a lock of the library.
 from __future__ import annotations
 
 import asyncio
-import atexit
 import fcntl
 import logging
 import os
@@ -104,8 +103,8 @@ async def flush() -> None:
         await asyncio.sleep(pause)
 
 
-@atexit.register
-def _flush_at_exit() -> None:
+def flush_blocking() -> None:
+    """As `flush`, without an event loop."""
     for pause in _pauses():
         time.sleep(pause)
 

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import ctypes
 import math
 import struct
 import sys
 import threading
-import weakref
 from array import array
 from collections import deque
 from collections.abc import Iterable
@@ -18,7 +16,7 @@ from datetime import datetime
 from time import monotonic
 from typing import Callable, Literal, NamedTuple, overload
 
-from quorate import _abi, _arguments, _errors, _options, _telemetry
+from quorate import _abi, _arguments, _errors, _exit, _options, _telemetry
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._caller import Caller, current_caller, numbering, set_caller
@@ -26,7 +24,7 @@ from quorate._calls import Call, close_in_background
 from quorate._errors import Error, Outcome
 from quorate._helper_failures import HelperFailures
 from quorate._library import quick
-from quorate._log import logger
+from quorate._losses import Losses, close_error
 from quorate._message import Data, Headers, Id, Message, as_bytes, encode, encode_common, only_id
 from quorate._message_source import MessageSource
 from quorate._records import LEVELS, Receipt, receipt
@@ -62,7 +60,8 @@ class CloseReport(NamedTuple):
     """Messages that got a receipt while closing."""
     abandoned: int
     """Messages that failed or were given up while closing, and earlier failures that no call was
-    waiting for and no `flush` has raised. They may have been stored."""
+    waiting for and no `flush` has raised. They may have been stored. A close that returns has such
+    messages only if the program has got an error for them."""
 
 
 class Producer(ClientResource):
@@ -94,6 +93,7 @@ class Producer(ClientResource):
         # For the close report: all failed messages, and those whose error no call has got.
         self._failed = 0
         self._abandoned = 0
+        self._losses = Losses(client._producer_losses)
         self._helpers = HelperFailures()
         # Whether the reports that are being processed have an error.
         self._reports_have_error = False
@@ -115,7 +115,7 @@ class Producer(ClientResource):
         super()._opened(handle)
         event_fd = _errors.check(quick.quorate_producer_event_fd(handle))
         self._reader = ReportReader(event_fd, self._take_reports)
-        _producers.add(self)
+        _exit.senders.add(self)
 
     # Sending
 
@@ -142,7 +142,7 @@ class Producer(ClientResource):
             key: messages with the same key go to the same partition, in order.
             headers: names and values; pairs if a name occurs several times.
             id: detects duplicates: a second message with the same id is not stored, and its receipt
-                names the first. A name or a number is hashed to a UUID.
+                names the first. A name or a number is hashed to a UUID. An empty name is refused.
             partition: the partition, whatever the key is.
             timestamp: the application's time; without it, the time of sending.
             expires_at: subscriptions, groups and `get` do not return the message after this time.
@@ -245,7 +245,8 @@ class Producer(ClientResource):
 
         Messages without key and partition follow the others. All have an id or none has. If the
         topic knows all ids, the receipts are duplicates; if only some, the batch fails with the
-        kind `PartialDuplicate`. If the task is cancelled, the batch is still sent.
+        kind `PartialDuplicate`. If the task is cancelled, the batch is still sent. In a topic with
+        several partitions, a batch with ids needs a key or a partition.
 
         Args:
             messages: values, or a `Message` for each that has more than that.
@@ -308,9 +309,11 @@ class Producer(ClientResource):
         """Leaves the failures of a call that returns no results to `flush` and `close`."""
         for batch in batches:
             batch.is_detached = True
-            failed = sum(isinstance(result, Error) for result in batch.results)
+            failed = [result for result in batch.results if isinstance(result, Error)]
+            if failed:
+                self._losses.add(failed[0], len(failed))
             if failed and not self._closed:
-                self._abandoned += failed
+                self._abandoned += len(failed)
                 self._helpers.note_unnoticed(batch.caller_at(0))
 
     async def _results(self, batches: Iterable[BulkSend]) -> list[Receipt | Error]:
@@ -373,6 +376,7 @@ class Producer(ClientResource):
         except Error:
             if not self._closed:
                 self._abandoned = 0
+                self._losses.take()
             raise
         finally:
             flushing.cancel()
@@ -440,19 +444,40 @@ class Producer(ClientResource):
             return
 
         with self._sending:
-            self._singles = None
-            while self._queue and not isinstance(self._queue[0][1], AtomicSend):
-                status = self._offer()
+            self._offer_without_loop(has_loop_ended=self._loop.is_closed())
+            if not self._queue:
+                watcher.discard(self._submit_for_blocked_loop)
+
+    def _offer_at_exit(self) -> int:
+        if self._is_inherited():
+            return 0
+
+        with self._sending:
+            self._offer_without_loop(has_loop_ended=True)
+            return sum(batch.count - batch.accepted for _, batch in self._queue)
+
+    def _offer_without_loop(self, *, has_loop_ended: bool) -> None:
+        """Passes the queue to the library, as far as its buffers have space."""
+        assert self._loop is not None
+        self._singles = None
+        while self._queue and self._handle is not None:
+            _, batch = self._queue[0]
+            if isinstance(batch, AtomicSend):
+                # The receipts of an atomic batch can only go to the loop that has started its call.
+                if not has_loop_ended:
+                    return
+                status = batch.start_without_loop(self._handle)
                 if status == _abi.E_WOULD_BLOCK:
                     return
                 if status < 0:
-                    # If the loop has ended, only the library's warning reports the message.
-                    with suppress(RuntimeError):
-                        self._loop.call_soon_threadsafe(self._fail, *self._skip_refused())
-
-            # The loop retries an atomic batch, and the messages behind it need the watcher then.
-            if not self._queue or self._loop.is_closed():
-                watcher.discard(self._submit_for_blocked_loop)
+                    self._add_refusal(batch.count, _errors.last_error())
+                self._queue.popleft()
+            elif (status := self._offer()) == _abi.E_WOULD_BLOCK:
+                return
+            elif status < 0:
+                # If the loop has ended, only the library's warning reports the message.
+                with suppress(RuntimeError):
+                    self._loop.call_soon_threadsafe(self._fail, *self._skip_refused())
 
     def _skip_refused(self) -> tuple[int, int, list[Result]]:
         """Advances past the message that `_offer` stopped at. Returns the arguments of `_fail`."""
@@ -541,6 +566,8 @@ class Producer(ClientResource):
                 if not batch.is_awaited(at):
                     self._helpers.note_unnoticed(caller)
 
+        for at, error in failed.items():
+            batch.note_failure(at, error, self._losses)
         self._settle(number, index, results)
 
     def _settle(self, number: int, index: int, results: list[Result]) -> None:
@@ -613,14 +640,26 @@ class Producer(ClientResource):
 
     async def _close_on_exit(self, *, interrupted: bool) -> None:
         # Each message has its delivery timeout, which a quota extends.
-        await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
+        await self._close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
     async def close(self, timeout: Duration = CLOSE_SECONDS) -> CloseReport:
         """Waits at most `timeout` seconds for the results of all messages, then frees the producer.
 
-        Messages without a result fail with the outcome `unknown`. Abandoned messages are logged,
-        and every further call counts them again.
+        Messages without a result fail with the outcome `unknown`.
+
+        Raises:
+            ClosedError: a message has no receipt, and the program has not got an error for it from
+                its own call or future, a `flush` or an earlier `close`. The producer is freed.
         """
+        report = await self._close(timeout)
+        self._raise_losses()
+        return report
+
+    def _raise_losses(self) -> None:
+        if not self._is_inherited() and (error := close_error([self._losses])):
+            raise error
+
+    async def _close(self, timeout: Duration) -> CloseReport:
         limit = _arguments.time_limit(timeout)
         if self._handle is None or self._is_inherited():
             self._take_handle()
@@ -661,17 +700,13 @@ class Producer(ClientResource):
 
     def _release(self) -> None:
         if (handle := self._abandon()) is not None:
-            _close(handle)
+            _close_in_background(handle, 0)
 
     def _abandon(self) -> int | None:
         """Fails the messages without a result. Returns the handle, unless it is closed."""
         with self._sending:
             handle = self._take_handle()
             self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
-
-        if handle is not None and self._abandoned:
-            text = "the producer for %s was closed with %d messages that have no receipt"
-            logger.warning(text, self.topic, self._abandoned)
         return handle
 
     def _stop(self, failure: Callable[[Outcome], Error]) -> None:
@@ -690,42 +725,20 @@ class Producer(ClientResource):
         for batch in batches.values():
             self._failed += batch.unsettled
             self._abandoned += batch.unsettled
-            batch.fail(lambda accepted: failure("unknown" if accepted else "not_applied"))
+            batch.fail(
+                lambda accepted: failure("unknown" if accepted else "not_applied"), self._losses
+            )
         if self._space is not None and not self._space.done():
             self._space.set_result(None)
-
-    def _warn_if_unconfirmed(self) -> None:
-        """For a producer that ends without a close."""
-        if self._handle is None or self._is_inherited():
-            return
-
-        queued = sum(batch.count - batch.accepted for _, batch in self._queue.copy())
-        if count := queued + quick.quorate_producer_in_flight(self._handle):
-            logger.warning(
-                "%d messages for %s were not delivered, or not confirmed, before their producer "
-                "ended; close it, or use `async with`",
-                count,
-                self.topic,
-            )
 
     def __del__(self) -> None:
         handle = getattr(self, "_handle", None)
         if handle is None or self._is_inherited() or sys.is_finalizing():
             return
 
-        # It has messages in flight only if its event loop has ended.
-        self._warn_if_unconfirmed()
+        # If its event loop has ended, it may have messages in flight. They get their full time.
         assert self._reader is not None
-        self._reader.stop_then(lambda: _close(handle))
-
-
-_producers: weakref.WeakSet[Producer] = weakref.WeakSet()
-
-
-@atexit.register
-def _warn_at_exit() -> None:
-    for producer in list(_producers):
-        producer._warn_if_unconfirmed()
+        self._reader.stop_then(lambda: _close_in_background(handle, -1))
 
 
 def receipts(results: list[Result]) -> list[Receipt]:
@@ -735,5 +748,5 @@ def receipts(results: list[Result]) -> list[Receipt]:
     return results  # type: ignore[return-value]
 
 
-def _close(handle: int) -> None:
-    close_in_background(quick.quorate_producer_close, handle, 0, None)
+def _close_in_background(handle: int, timeout_ms: int) -> None:
+    close_in_background(quick.quorate_producer_close, handle, timeout_ms, None)

@@ -138,6 +138,19 @@ class Resource:
             self._record_failure(error)
         await self._close_on_exit(interrupted=kind is not None and not issubclass(kind, Exception))
 
+        is_success = error is None or (isinstance(error, SystemExit) and not error.code)
+        if is_success:
+            self._raise_losses()
+        else:
+            # The program's own exception must reach its handler.
+            self._log_losses()
+
+    def _raise_losses(self) -> None:
+        """After a close: raises an error if messages were lost and no call has said so."""
+
+    def _log_losses(self) -> None:
+        """In place of `_raise_losses`, if that is the last chance to tell of them."""
+
     def _record_failure(self, error: BaseException) -> None:
         """Called with the exception that leaves `async with`."""
 

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Callable, NamedTuple, Union
 
 from quorate import _abi
 from quorate._caller import Caller
-from quorate._calls import Call
+from quorate._calls import Call, start_in_background
 from quorate._errors import Error
 from quorate._library import quick
+from quorate._losses import Losses
 from quorate._message import Columns, Encoded, Packed
 from quorate._records import Receipt, receipt
 
@@ -135,12 +136,16 @@ class SendBatch:
     def _settle(self, index: int, results: list[Result]) -> None:
         raise NotImplementedError
 
-    def fail(self, error: Callable[[bool], Error]) -> None:
+    def fail(self, error: Callable[[bool], Error], losses: Losses) -> None:
         """Fails each message that has no result. `error` gets whether the library had
         accepted the message."""
         for index in self._without_result():
-            self.settle(index, [error(index < self.accepted)])
+            failure = error(index < self.accepted)
+            self.note_failure(index, failure, losses)
+            self.settle(index, [failure])
+
         # Messages whose futures were cancelled are still counted.
+        losses.add(error(True), self.unsettled)
         while self.spans:
             index, span = self.spans.popitem()
             span.end(error(index < self.accepted))
@@ -149,6 +154,10 @@ class SendBatch:
 
     def is_awaited(self, index: int) -> bool:
         """Whether a call waits for the result of a message."""
+        raise NotImplementedError
+
+    def note_failure(self, index: int, error: Error, losses: Losses) -> None:
+        """Precedes `settle`. Counts a message as lost, unless the program gets its error."""
         raise NotImplementedError
 
     def _without_result(self) -> list[int]:
@@ -169,6 +178,14 @@ class SingleSends(SendBatch):
     def is_awaited(self, index: int) -> bool:
         # asyncio has no public way to ask. Without the attribute, `close` counts too many.
         return bool(getattr(self.futures[index], "_callbacks", None))
+
+    def note_failure(self, index: int, error: Error, losses: Losses) -> None:
+        future = self.futures[index]
+        if future.done():
+            losses.add(error)
+        elif not future.get_loop().is_closed():
+            # This runs after the tasks that await the future.
+            future.add_done_callback(lambda failed: losses.add_unless_read(failed, error))
 
     @property
     def count(self) -> int:
@@ -214,6 +231,10 @@ class BulkSend(SendBatch):
     def is_awaited(self, index: int) -> bool:
         return not self.is_detached
 
+    def note_failure(self, index: int, error: Error, losses: Losses) -> None:
+        if self.is_detached:
+            losses.add(error)
+
     def _settle(self, index: int, results: list[Result]) -> None:
         self.results[index : index + len(results)] = results
 
@@ -242,6 +263,12 @@ class AtomicSend(BulkSend):
         self._call, call.notify = call, notify
         self.advance(self.count)
 
+    def start_without_loop(self, producer: int) -> int:
+        """As `start`, for a batch whose call has ended. Returns the library's status."""
+        packed = self._packed = self._packed or Packed(self._messages)
+        arguments = producer, packed.address(0), self.count, self._expect_end, 0, None
+        return start_in_background(quick.quorate_producer_publish_atomic, *arguments)
+
     def finish(self, topic: str) -> list[Result]:
         """Returns the receipts after `notify` was called, or raises the error of all messages."""
         assert self._call is not None
@@ -252,8 +279,8 @@ class AtomicSend(BulkSend):
             for _, offset, time, term, _, partition, level, _, flags in reports
         ]
 
-    def fail(self, error: Callable[[bool], Error]) -> None:
+    def fail(self, error: Callable[[bool], Error], losses: Losses) -> None:
         if self._call is not None:
             self._call.notify = None
             self._call.abort(error(True))
-        super().fail(error)
+        super().fail(error, losses)

@@ -208,7 +208,7 @@ class Page(NamedTuple):
 
 
 class Read:
-    """A range of a partition's history. `Client.read` creates it.
+    """A range of the history of a topic or a partition. `Client.read` creates it.
 
     `await` returns one `Page`; `async for` goes through all records of the range.
     """

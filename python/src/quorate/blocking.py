@@ -121,13 +121,13 @@ class Client(_Resource):
         self,
         topic: str,
         *,
-        partition: int = 0,
+        partition: int | None = None,
         start: Position | None = None,
         until: Position | None = None,
         limit: int | None = None,
         cursor: str | None = None,
     ) -> Page:
-        """One page of a partition's history; see `quorate.Client.read`."""
+        """One page of a topic's history; see `quorate.Client.read`."""
         read = self._inner.read(
             topic, partition=partition, start=start, until=until, limit=limit, cursor=cursor
         )
@@ -174,7 +174,15 @@ class Client(_Resource):
             self._close_with(self._inner.close(timeout))
 
     def _close_with(self, closing: Coroutine[Any, Any, None]) -> None:
-        self._call(closing)
+        try:
+            self._call(closing)
+        except Error:
+            # An error for lost messages comes when the client is closed.
+            self._end_loop()
+            raise
+        self._end_loop()
+
+    def _end_loop(self) -> None:
         self._portal.stop()
         self._portal.join()
 

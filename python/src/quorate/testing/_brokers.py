@@ -182,6 +182,7 @@ class Brokers:
                 "name": f"broker-{id}",
                 "cluster": "test",
                 "data_dir": str(self._file(id, "data")),
+                "initial_access": "open",
             },
             "[listeners]": {"client": f"127.0.0.1:{client}", "peer": f"127.0.0.1:{peer}"},
             "[tls]": {
