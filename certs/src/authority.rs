@@ -5,9 +5,9 @@
 //! While a CA is being replaced, its file lists the new and the old certificate. The one that
 //! belongs to the private key signs.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
 use rcgen::{Issuer, KeyPair, PublicKeyData, SubjectPublicKeyInfo};
 use rustls_pki_types::CertificateDer;
@@ -441,7 +441,7 @@ fn load_certificate(
     kind: AuthorityKind,
 ) -> Result<(String, AuthorityCertificate), LoadError> {
     let path = certificate_path(dir, kind);
-    let pem = fs::read_to_string(&path).map_err(|source| match source.kind() {
+    let pem = quorate_pem::read_text_file(&path).map_err(|source| match source.kind() {
         io::ErrorKind::NotFound => LoadError::Missing(path.clone()),
         _ => LoadError::Io {
             path: path.clone(),

@@ -214,7 +214,7 @@ pub fn check_key_file(path: &Path) -> Result<(), KeyFileError> {
 /// Reads a private key after [`check_key_file`].
 pub(crate) fn read_key_file(path: &Path) -> Result<PrivateKeyDer<'static>, KeyFileError> {
     check_key_file(path)?;
-    let text = fs::read(path).map_err(|source| key_file_error(path, source))?;
+    let text = quorate_pem::read_file(path).map_err(|source| key_file_error(path, source))?;
     quorate_pem::private_key(&text).map_err(|error| KeyFileError::Unusable {
         path: path.to_owned(),
         why: error.explained(path.display()),

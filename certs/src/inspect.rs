@@ -1,9 +1,9 @@
 //! Reads identity and validity of certificates, and checks whether a key belongs to one.
 
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use std::{fs, io};
 
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
@@ -113,7 +113,7 @@ pub fn inspect(path: &Path) -> Result<CertificateReport, InspectError> {
 /// As for [`inspect`].
 #[doc(hidden)]
 pub fn inspect_all(path: &Path) -> Result<Vec<CertificateReport>, InspectError> {
-    let text = fs::read(path).map_err(|source| InspectError::Io {
+    let text = quorate_pem::read_file(path).map_err(|source| InspectError::Io {
         path: path.to_owned(),
         source,
     })?;
@@ -135,7 +135,7 @@ pub fn inspect_all(path: &Path) -> Result<Vec<CertificateReport>, InspectError> 
 #[doc(hidden)]
 pub fn inspect_authority(path: &Path) -> Result<CertificateReport, InspectError> {
     let first = inspect(path)?;
-    let text = fs::read(path).map_err(|source| InspectError::Io {
+    let text = quorate_pem::read_file(path).map_err(|source| InspectError::Io {
         path: path.to_owned(),
         source,
     })?;
@@ -221,7 +221,7 @@ pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 fn read(path: &Path) -> Result<CertificateDer<'static>, InspectError> {
-    let text = fs::read(path).map_err(|source| InspectError::Io {
+    let text = quorate_pem::read_file(path).map_err(|source| InspectError::Io {
         path: path.to_owned(),
         source,
     })?;

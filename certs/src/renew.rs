@@ -4,9 +4,9 @@
 //! A renewed certificate is for the same public key. Its holder has just proved, in a TLS
 //! handshake, that it has the private key; so no signing request is needed.
 
+use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
 use quorate_pem::Replacement;
 use rcgen::{KeyPair, SubjectPublicKeyInfo};
@@ -175,7 +175,7 @@ impl Authority {
         now: SystemTime,
     ) -> Result<Renewed, IssueError> {
         let path = || file.to_owned();
-        let text = fs::read(file).map_err(|source| InspectError::Io {
+        let text = quorate_pem::read_file(file).map_err(|source| InspectError::Io {
             path: path(),
             source,
         })?;
@@ -201,7 +201,7 @@ impl Authority {
     /// The file cannot be read or replaced.
     #[doc(hidden)]
     pub fn update_ca_file(&self, file: &Path) -> io::Result<bool> {
-        let text = match fs::read(file) {
+        let text = match quorate_pem::read_file(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             read => read?,
         };
@@ -269,6 +269,7 @@ fn is_issued_by(certificate: &X509Certificate<'_>, authority: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::time::UNIX_EPOCH;
 
     use super::*;

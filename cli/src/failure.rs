@@ -136,6 +136,9 @@ impl Failure {
                 Self::usage(format!("{what}: it is a file"))
                     .with_help("give the path of a directory")
             }
+            io::ErrorKind::FileTooLarge if error.raw_os_error().is_none() => {
+                Self::usage(format!("{what}: {error}")).with_help("check that it is the right file")
+            }
             io::ErrorKind::NotFound
             | io::ErrorKind::PermissionDenied
             | io::ErrorKind::NotADirectory

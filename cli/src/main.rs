@@ -26,7 +26,6 @@ use clap::error::ErrorKind;
 
 use crate::command_line::arguments::{Command, CommandLine};
 use crate::failure::{Exit, Failure};
-use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
 
@@ -46,13 +45,6 @@ fn execute(line: CommandLine) -> Exit {
         target: line.target,
         private_key: line.private_key,
     };
-    // The arguments of these two are data.
-    if !matches!(line.command, Command::Pub(_) | Command::Get(_)) {
-        warn_about_milliseconds(&invocation.output);
-    }
-    for (message, help) in &line.warnings {
-        invocation.output.remark(message, help);
-    }
     let log = logging::flush_on_drop();
     let result = run(line.command, &invocation);
     drop(log);
@@ -63,19 +55,6 @@ fn execute(line: CommandLine) -> Exit {
             invocation.output.failure(&failure);
             failure.exit()
         }
-    }
-}
-
-/// A relative time without a unit is in milliseconds, as in client settings, while other durations
-/// on the command line are in seconds.
-fn warn_about_milliseconds(output: &Output) {
-    let arguments = std::env::args_os().take_while(|argument| argument != "--");
-    for millis in arguments.filter_map(|argument| values::time_ago_without_unit(argument.to_str()?))
-    {
-        output.remark(
-            &format!("time:-{millis} means {millis} milliseconds ago"),
-            &format!("write the unit, such as -{millis}s or -{millis}d"),
-        );
     }
 }
 

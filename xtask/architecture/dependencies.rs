@@ -60,6 +60,7 @@ const DIRECTIONS: [(&str, &[&str]); 15] = [
             "quorate-gateway",
             "quorate-json",
             "quorate-net",
+            "quorate-pem",
             "quorate-protocol",
         ],
     ),

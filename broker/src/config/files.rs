@@ -3,19 +3,16 @@
 //! A private key that other users can access is refused, not loaded with a warning.
 
 use std::fs::File;
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use quorate_pem::PemError;
+use quorate_pem::{FILE_BYTES_MAX, PemError, read_at_most, read_file};
 use thiserror::Error;
 
 use crate::config::gateway::GatewayConfig;
 use crate::config::sections::TlsFiles;
 
-/// The largest file that is read. A larger one is not a configuration, certificate or key.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The largest `tls.crl_file`: about 150,000 revoked certificates.
 const CRL_BYTES_MAX: u64 = 8 << 20;
 
@@ -138,13 +135,12 @@ impl CrlFile {
 
 /// The text of a configuration file.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = read_to_end(&File::open(path)?)?;
+    let bytes = read_file(path)?;
     String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "not UTF-8"))
 }
 
 fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, FileError> {
-    let opened = File::open(path).and_then(|file| read_to_end(&file));
-    opened.map_err(unreadable(key, path))
+    read_file(path).map_err(unreadable(key, path))
 }
 
 fn read_private(key: &'static str, path: &Path) -> Result<Vec<u8>, FileError> {
@@ -160,7 +156,7 @@ fn read_private(key: &'static str, path: &Path) -> Result<Vec<u8>, FileError> {
             why,
         },
     )?;
-    read_to_end(&file).map_err(unreadable(key, path))
+    read_at_most(&file, FILE_BYTES_MAX).map_err(unreadable(key, path))
 }
 
 fn unreadable(key: &'static str, path: &Path) -> impl Fn(io::Error) -> FileError {
@@ -169,23 +165,6 @@ fn unreadable(key: &'static str, path: &Path) -> impl Fn(io::Error) -> FileError
         path: path.to_owned(),
         source,
     }
-}
-
-fn read_to_end(file: &File) -> io::Result<Vec<u8>> {
-    read_at_most(file, FILE_BYTES_MAX)
-}
-
-fn read_at_most(file: &File, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut limited = file.take(bytes_max + 1);
-    limited.read_to_end(&mut bytes)?;
-    if limited.limit() == 0 {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("larger than {} MiB", bytes_max >> 20),
-        ));
-    }
-    Ok(bytes)
 }
 
 #[cfg(test)]

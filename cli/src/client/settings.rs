@@ -477,7 +477,9 @@ impl Settings {
 /// broker frees its resources immediately.
 pub(crate) async fn disconnect(client: &Client) {
     client.finish_renewal().await;
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
+    // A close that is cancelled leaves the client open, and the end of the program waits for it.
+    let limit = CLOSE_TIMEOUT + Duration::from_millis(100);
+    let _ = tokio::time::timeout(limit, client.close(CLOSE_TIMEOUT)).await;
 }
 
 /// The addresses in the setting `client.servers`.

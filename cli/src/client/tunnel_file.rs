@@ -42,7 +42,7 @@ pub(crate) fn write(
 /// The stored settings, by key.
 pub(super) fn read(directory: &Path) -> Result<BTreeMap<String, String>, Failure> {
     let path = directory.join(FILE);
-    let text = match fs::read_to_string(&path) {
+    let text = match quorate_pem::read_text_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         read => read.map_err(|error| Failure::file("read", &path, &error))?,
     };

@@ -35,9 +35,6 @@ pub(crate) struct CommandLine {
     pub(crate) private_key: PrivateKey,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// Messages and help texts about arguments that are valid, but probably not what was meant.
-    #[arg(skip)]
-    pub(crate) warnings: Vec<(String, String)>,
 }
 
 /// Options of every command. Repeatable options are not `global` in clap's sense: `command_line`
@@ -54,7 +51,7 @@ pub(crate) struct Common {
     #[arg(short, long, action = ArgAction::Count, help_heading = "Global options")]
     pub(crate) verbose: u8,
     /// Override a setting, such as `producer.linger_us=500`; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = values::pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = values::setting_pair)]
     #[arg(help_heading = "Global options")]
     pub(crate) set: Vec<(String, String)>,
 }

@@ -2,6 +2,7 @@
 //! for a global option clap would keep only the occurrences after it.
 
 pub(crate) mod arguments;
+mod dashed_names;
 mod overview;
 
 use std::ffi::OsString;
@@ -10,7 +11,6 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use crate::command_line::arguments::{CommandLine, Common};
-use crate::input::bare_numbers;
 
 /// The ids of these options, which are the names of their fields in [`Common`].
 const SET: &str = "set";
@@ -50,9 +50,10 @@ fn with(repeated: &[Arg], command: Command) -> Command {
 }
 
 fn parse_from(
-    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    arguments: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<CommandLine, clap::Error> {
-    let matches = command().try_get_matches_from(arguments)?;
+    let words: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
+    let matches = dashed_names::matches(command(), &words)?;
     let mut line =
         CommandLine::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
     let mut inner = matches.subcommand();
@@ -61,7 +62,6 @@ fn parse_from(
         check_one_cluster(&line, matches)?;
         inner = matches.subcommand();
     }
-    line.warnings = bare_numbers::warnings(&matches, &line.common.set);
     Ok(line)
 }
 
@@ -109,40 +109,63 @@ mod tests {
     }
 
     #[test]
-    fn number_without_a_unit_is_warned_of_if_it_deletes() {
-        for (line, expected) in [
-            (
-                "topic set a --retention-time 7",
-                "--retention-time 7 means 7 seconds",
-            ),
-            (
-                "topic create a --retention-time=1",
-                "--retention-time 1 means 1 second",
-            ),
-            (
-                "topic set a --retention-bytes 5_000",
-                "--retention-bytes 5_000 means 5000 bytes",
-            ),
-            (
-                "topic create a --dedup-window 24",
-                "--dedup-window 24 means 24 seconds",
-            ),
-            ("pub a b --ttl 10", "--ttl 10 means 10 seconds"),
-            (
-                "--set topic.retention_time_ms=7 pub a b",
-                "topic.retention_time_ms=7 means 7 milliseconds",
-            ),
-            (
-                "pub a b --set spool.bytes_max=99999",
-                "spool.bytes_max=99999 means 99999 bytes",
-            ),
-            ("topic set a --retention-time 7s --retention-bytes 0", ""),
-            ("topic list", ""),
-            ("cert token --ttl 10", ""),
+    fn time_without_a_unit_is_refused_where_it_deletes() {
+        for line in [
+            "topic set a --retention-time 7",
+            "topic create a --retention-time=1",
+            "topic set -a --dedup-window 24",
+            "topic create a --dedup-window 24",
+            "pub a b --ttl 10",
+            "pub a b --ttl 0",
+            "topic delete-records a --before time:-30",
+            "group reset a --to time:-30",
+            "group create a from=time:-30",
+            "sub a --group b --from time:-30",
+            "work a --group b --set group.from=time:-30 -- cat",
+            "backup create b --keep 30",
+            "backup prune b --keep 30",
         ] {
-            let parsed = parse_from(format!("quorate {line}").split(' ')).unwrap();
-            let messages = parsed.warnings.into_iter().map(|(message, _)| message);
-            assert_eq!(messages.collect::<String>(), expected, "{line}");
+            let refused = parse_from(format!("quorate {line}").split(' ')).expect_err(line);
+            assert!(refused.to_string().contains("unit"), "{line}: {refused}");
+        }
+    }
+
+    #[test]
+    fn number_needs_no_unit_if_it_is_clear() {
+        for line in [
+            "topic set a --retention-time 0 --dedup-window 0 --retention-bytes 5_000",
+            "topic set a --set topic.retention_time_ms=7",
+            "pub a time:-30 --delay 10 --header from=time:-30",
+        ] {
+            parse_from(format!("quorate {line}").split(' ')).expect(line);
+        }
+    }
+
+    #[test]
+    fn name_may_begin_with_a_dash() {
+        for line in [
+            "topic describe -x",
+            "topic set -hot --replicas 3 -y",
+            "group jobs -x --state running",
+            "group done -x -y.z/0@1",
+            "sub -x --partition 0 --from offset:1 --count 1",
+            "sub orders --group -x",
+        ] {
+            parse_from(format!("quorate {line}").split(' ')).expect(line);
+        }
+    }
+
+    #[test]
+    fn misspelled_option_is_no_name() {
+        for line in [
+            "topic create --dry-rnu",
+            "topic create -q --dry-rnu",
+            "topic delete -f orders",
+            "pub orders -x",
+            "sub orders -f",
+            "sub -x --form earliest",
+        ] {
+            parse_from(format!("quorate {line}").split(' ')).expect_err(line);
         }
     }
 

@@ -1,7 +1,6 @@
 //! `quorate join TOKEN`: gets an application's first certificate and creates a context for it, or
 //! sets up a new broker on this machine.
 
-use std::io::Read;
 use std::path::{Path, PathBuf, absolute};
 use std::{fs, io};
 
@@ -18,13 +17,10 @@ use crate::failure::{Exit, Failure, without_passwords};
 use crate::host::admin_context::AdminContext;
 use crate::host::new_broker::{KnownBroker, Machine, NewBroker};
 use crate::host::{admin_context, new_broker};
-use crate::input::windows_text;
+use crate::input::{STDIN, file};
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::process::runtime;
-
-/// The longest text that is read from standard input.
-const TOKEN_BYTES_MAX: u64 = 64 * 1024;
 
 /// Arguments of `join`.
 #[derive(Debug, clap::Args)]
@@ -81,7 +77,7 @@ impl Drop for TokenDirectory {
 pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
     let text = match arguments.token.as_str() {
-        "-" => read_input()?,
+        STDIN => file::read_text(Path::new(STDIN), quorate_pem::FILE_BYTES_MAX)?,
         token => token.to_owned(),
     };
     let token = JoinToken::parse(&text).map_err(|error| Failure::usage(error.to_string()))?;
@@ -203,16 +199,6 @@ fn as_variables(settings: &[(String, String)]) -> String {
     lines.collect()
 }
 
-fn read_input() -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let read = io::stdin().take(TOKEN_BYTES_MAX).read_to_end(&mut bytes);
-    read.map_err(|error| Failure::system("cannot read standard input", &error))?;
-    let text = windows_text::decode_text(&bytes);
-    text.ok_or_else(|| {
-        Failure::usage("standard input is not UTF-8 or UTF-16 text; expected a join token")
-    })
-}
-
 /// A broker that is part of the cluster, and can be started or was started.
 struct PreparedBroker {
     joined: JoinedBroker,
@@ -289,7 +275,7 @@ fn join_as_broker(
         id: joined.id.get(),
         name: &joined.name,
         members: members.collect(),
-        bootstraps_closed: false,
+        initial_access: None,
     };
     let config = machine.write_config(&directories, broker)?;
     let context = AdminContext {

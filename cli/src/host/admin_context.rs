@@ -2,9 +2,9 @@
 //!
 //! Root can already read the CA keys on that host, so neither user gains any privilege.
 
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use quorate_certs::{Authority, ClientFiles, IssueRequest, Role};
 use rustix::process::{Gid, Uid};
@@ -138,7 +138,7 @@ impl AdminContext<'_> {
         let issued = self.issue(&admin)?;
         let read = |name: &str| {
             let file = issued.join(name);
-            fs::read_to_string(&file).map_err(|error| Failure::file("read", &file, &error))
+            quorate_pem::read_text_file(&file).map_err(|error| Failure::file("read", &file, &error))
         };
         let files = ClientFiles {
             ca: read("ca.pem")?,

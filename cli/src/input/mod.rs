@@ -1,6 +1,6 @@
 //! Parses user input: option values and text files.
 
-pub(crate) mod bare_numbers;
+pub(crate) mod file;
 pub(crate) mod toml_file;
 pub(crate) mod values;
 pub(crate) mod windows_text;

@@ -14,8 +14,30 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "expected a duration such as 500ms, 5s, 10m, 2h30m or 7d".to_owned())
 }
 
+/// Reads a time after which something is deleted. A number without a unit is refused, because `7`
+/// is more likely meant as days than as seconds.
+pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
+    let time = duration(text)?;
+    if !has_unit(text) {
+        let number = text.trim();
+        return Err(format!(
+            "write the time with its unit, such as {number}s or {number}d"
+        ));
+    }
+    Ok(time)
+}
+
+/// Reads a [`lifetime`], or `0` for a setting that this turns off.
+pub(crate) fn lifetime_or_zero(text: &str) -> Result<Duration, String> {
+    match text.trim() {
+        "0" => Ok(Duration::ZERO),
+        _ => lifetime(text),
+    }
+}
+
 fn has_unit(text: &str) -> bool {
-    text.ends_with(|last: char| last.is_ascii_alphabetic())
+    text.trim_end()
+        .ends_with(|last: char| last.is_ascii_alphabetic())
 }
 
 /// Formats a duration as the value of a setting.
@@ -55,30 +77,17 @@ pub(crate) fn decimal(text: &str) -> Result<f64, String> {
     number.map_err(|_| "expected a number such as 0.5, 500 or 5_000".to_owned())
 }
 
-/// Reads a start or end position, in the form of the client's settings. A relative time needs no
-/// `time:` prefix: `-1h`.
+/// Reads a start or end position, in the form of the client's settings. A relative time needs its
+/// unit, but no `time:` prefix: `-1h`.
 pub(crate) fn position(text: &str) -> Result<String, String> {
-    let time = text.strip_prefix("time:");
-    let Some(ago) = time.unwrap_or(text).strip_prefix('-') else {
+    let time = text.strip_prefix("time:").unwrap_or(text);
+    let Some(ago) = time.strip_prefix('-') else {
         return Ok(text.to_owned());
     };
-    if has_unit(ago) {
-        let ago = duration(ago)?;
-        return Ok(format!("time:-{}", setting(ago)));
+    if !has_unit(ago) {
+        return Err("expected a relative time with a unit, such as -1h, or last:N".to_owned());
     }
-    match time {
-        // The client's settings read it as milliseconds.
-        Some(_) => Ok(text.to_owned()),
-        None => Err("expected a relative time with a unit, such as -1h, or last:N".to_owned()),
-    }
-}
-
-/// The number in an argument such as `time:-60` or `read.from=time:-60`, which is in milliseconds.
-pub(crate) fn time_ago_without_unit(argument: &str) -> Option<u64> {
-    let value = argument.rsplit('=').next()?;
-    number(value.strip_prefix("time:-")?)
-        .ok()
-        .filter(|millis| *millis > 0)
+    Ok(format!("time:-{}", setting(duration(ago)?)))
 }
 
 /// Reads a position in a topic, such as `earliest` or `-1h`.
@@ -99,8 +108,17 @@ pub(crate) fn message_id(text: &str) -> Result<MessageId, String> {
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("expected KEY=VALUE".to_owned()),
+        _ => Err("expected a name and a value, as KEY=VALUE".to_owned()),
     }
+}
+
+/// Reads `KEY=VALUE` of a setting. A position follows the rules of the options.
+pub(crate) fn setting_pair(text: &str) -> Result<(String, String), String> {
+    let (key, value) = pair(text)?;
+    if matches!(key.trim().rsplit('.').next(), Some("from" | "until")) {
+        position(value.trim())?;
+    }
+    Ok((key, value))
 }
 
 /// A number of messages per second.
@@ -193,10 +211,10 @@ mod tests {
         let read = |text| position(text).unwrap();
         assert_eq!(read("-1h"), "time:-3600000000us");
         assert_eq!(read("time:-2h30m"), "time:-9000000000us");
-        for text in ["earliest", "last:5", "time:-5", "time:2026-01-31T12:00:00Z"] {
+        for text in ["earliest", "last:5", "time:2026-01-31T12:00:00Z"] {
             assert_eq!(read(text), text);
         }
-        for text in ["-5", "--until", "-h", "-"] {
+        for text in ["-5", "time:-5", "--until", "-h", "-"] {
             assert!(position(text).is_err(), "accepted {text:?}");
         }
     }

@@ -9,6 +9,7 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
+use crate::input::toml_file;
 use crate::local::free_ports::{FreePorts, PortUse};
 use crate::output::encoding::counted;
 
@@ -122,7 +123,7 @@ impl ClusterPorts {
     /// Reads the ports of an existing cluster. Options that contradict them are refused.
     pub(super) fn resume(root: &Path, options: ClusterOptions) -> Result<Self, Failure> {
         let path = root.join(FILE);
-        let text = match fs::read_to_string(&path) {
+        let text = match quorate_pem::read_text_file(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 // A cluster without this file has one broker.
@@ -132,8 +133,8 @@ impl ClusterPorts {
             }
             Err(error) => return Err(Failure::file("read", &path, &error)),
         };
-        let ports: Self = toml::from_str(&text).map_err(|error| {
-            let what = format!("{}: {}", path.display(), error.message());
+        let ports: Self = toml_file::parse(&text).map_err(|error| {
+            let what = format!("{}: {error}", path.display());
             Failure::usage(what).with_help("give --data a new directory")
         })?;
         let nodes = options.nodes.unwrap_or_else(|| ports.nodes());

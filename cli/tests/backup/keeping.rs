@@ -213,8 +213,10 @@ async fn lost_newest_point_and_truncated_file_are_replaced() {
     fs::write(format!("{dest}/points/000000000002.json"), "torn").unwrap();
     site.run(&create).await.says(0, "copying all topics anew");
     fs::remove_file(format!("{dest}/points/000000000003.json")).unwrap();
-    let healed = site.run(&format!("{create} --keep 0d")).await;
-    healed.says(0, "--keep is read as 0 seconds");
+    let doubtful = site.run(&format!("{create} --keep 0d")).await;
+    doubtful.says(2, "0 does not mean for ever");
+    let healed = site.run(&format!("{create} --keep 0s")).await;
+    healed.says(0, "--keep deleted");
     assert_eq!(
         site.json(0, &format!("backup verify {dest}")).await["points"],
         1

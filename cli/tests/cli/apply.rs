@@ -193,7 +193,6 @@ fn weaker_settings_warn_and_a_script_goes_on() {
         for warning in [
             "topic a.orders: retention_time_ms goes from",
             "topic a.orders: ack goes from",
-            "topic new: retention_time_ms = 7 means 7 milliseconds",
             "group a.billing: retry_attempts_max goes from 3 to 1",
             "quota topic:a.*: min_replicas goes from 3 to 2",
         ] {

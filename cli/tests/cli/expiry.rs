@@ -65,7 +65,7 @@ fn times_of_each_line_count_from_its_publication() {
 }
 
 #[quorate_tests::test]
-fn time_in_an_unexpected_unit_is_refused_or_explained() {
+fn time_in_an_unexpected_unit_is_refused() {
     let home = Home::new();
     let _dev = cluster(&home);
     let refused = home.run(&["pub", "log", "a", "--header", "quorate-expires=1800000000"]);
@@ -75,8 +75,17 @@ fn time_in_an_unexpected_unit_is_refused_or_explained() {
     );
     let read = home.run(&["read", "log", "--from", "time:-60"]);
     assert!(
-        read.code == 0 && read.stderr.contains("60 milliseconds"),
+        read.code == 2 && read.stderr.contains("with a unit"),
         "{read:?}"
     );
     assert_eq!(home.run(&["read", "log", "--from", "time:-60s"]).stderr, "");
+}
+
+#[quorate_tests::test]
+fn expiry_before_the_delay_is_refused_without_a_cluster() {
+    let refused = Home::new().run(&["pub", "jobs", "a", "--delay", "4s", "--ttl", "4s"]);
+    assert!(
+        refused.code == 2 && refused.stderr.contains("expire before"),
+        "{refused:?}"
+    );
 }

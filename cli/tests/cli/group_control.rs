@@ -165,7 +165,7 @@ async fn delay_beyond_the_retention_time_is_refused() {
     assert_refused(&home, "pub jobs x --delay 61m", "retention time of 3600s");
 
     // The gateway keeps its producer, which must follow the change.
-    let job = r#"{"records":[{"value":"x","headers":{"quorate-deliver-at":"4000000000000000"}}]}"#;
+    let job = r#"{"records":[{"value":"x","headers":{"quorate-deliver-at":"3000000000000000"}}]}"#;
     let (status, problem) = team.request("POST /v1/topics/jobs/records", job).await;
     assert!(
         status == 400 && problem.contains("retention"),

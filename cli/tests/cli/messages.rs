@@ -162,23 +162,14 @@ fn lines_of_standard_input_are_published() {
 }
 
 #[quorate_tests::test]
-fn text_of_windows_is_reported_or_converted() {
+fn line_ends_and_byte_order_mark_are_not_published() {
     let home = Home::new();
     let _dev = cluster(&home);
-    std::fs::write(home.path("text"), "\u{feff}one\r\ntwo\r\n").unwrap();
-    let publish = ["pub", "orders", "--file", "text", "--json"];
-    let kept = home.run(&publish);
-    assert_eq!((kept.code, kept.objects().len()), (0, 2), "{}", kept.stderr);
-    let warnings = kept.stderr.lines().map(serde_json::from_str::<Value>);
-    let warnings: Vec<_> = warnings
-        .map(|line| line.unwrap()["warning"].clone())
-        .collect();
-    assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert_keys(&warnings[0], &["message", "help"]);
-    let converted = home.run(&[&publish[..], &["--windows-text"]].concat());
-    assert_eq!((converted.code, converted.stderr.as_str()), (0, ""));
-    let read = home.run(&["read", "orders"]);
-    assert_eq!(read.stdout, "\u{feff}one\r\ntwo\r\none\ntwo\n");
+    std::fs::write(home.path("text"), "\u{feff}one\r\ntwo\rthree\n").unwrap();
+
+    let published = home.run(&["pub", "orders", "--file", "text", "--json"]);
+    assert_eq!((published.code, published.stderr.as_str()), (0, ""));
+    assert_eq!(home.run(&["read", "orders"]).stdout, "one\ntwo\nthree\n");
 }
 
 #[quorate_tests::test]
@@ -242,10 +233,10 @@ fn cursor_continues_with_the_next_page() {
 fn value_that_is_not_utf8_is_base64() {
     let home = Home::new();
     let _dev = cluster(&home);
-    std::fs::write(home.path("bytes"), [0xff, 0xfe, 0xfd]).unwrap();
+    std::fs::write(home.path("bytes"), [0xfd, 0xfe, 0xff]).unwrap();
     assert_eq!(home.run(&["pub", "orders", "--file", "bytes"]).code, 0);
     let record = home.json(&["sub", "orders", "--from", "earliest", "--count", "1"]);
-    assert_eq!(record["value_base64"], "//79");
+    assert_eq!(record["value_base64"], "/f7/");
     assert!(record.get("value").is_none());
 }
 

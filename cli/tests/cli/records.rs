@@ -284,7 +284,7 @@ fn value_file_is_one_message_byte_for_byte() {
     let piped = home.run_with_input(&["pub", "files", "--value-file", "-"], "a\nb\n");
     assert_eq!(piped.code, 0, "{piped:?}");
     run(&home, 0, "pub files --value-file -");
-    assert_says(&run(&home, 0, "pub files -"), "--value-file -");
+    assert_says(&run(&home, 2, "pub files -"), "--value-file -");
     fs::write(home.path("in"), vec![0; BATCH_BYTES_MAX + 1]).unwrap();
     assert_says(
         &run(&home, 1, "pub files --value-file in"),
@@ -294,7 +294,7 @@ fn value_file_is_one_message_byte_for_byte() {
     let values = records
         .iter()
         .map(|one| RecordParts::of(one).value.unwrap());
-    let expected: [&[u8]; 5] = [bytes, bytes, b"a\nb\n", b"", b"-"];
+    let expected: [&[u8]; 4] = [bytes, bytes, b"a\nb\n", b""];
     assert_eq!(Vec::from_iter(values), expected);
     assert_eq!([&records[0]["key"], &records[0]["id"]], ["a", ID]);
 }
@@ -317,7 +317,7 @@ fn unreadable_plain_line_gives_status_1_and_the_count() {
     let home = Home::new();
     let _dev = cluster(&home);
     fs::write(home.path("in"), b"\xff\xfea\0\n\0\0\xd8\n\0").unwrap();
-    let ran = run(&home, 1, "pub lines --file in --windows-text");
+    let ran = run(&home, 1, "pub lines --file in");
     assert_says(&ran, "published before: 1 message");
 }
 

@@ -314,3 +314,31 @@ fn token_in_place_of_its_hash_is_not_shown() {
         assert!(!keys.home.path("data").exists(), "checked first");
     }
 }
+
+#[quorate_tests::test]
+fn wrong_file_is_refused_within_a_limit_and_not_quoted() {
+    let home = Home::new();
+    fs::write(home.path("token"), "c2VjcmV0\n").unwrap();
+    let commands = [
+        "apply FILE",
+        "acl apply FILE",
+        "cert show FILE",
+        "cert issue client a --ca pki --csr FILE",
+        "backup verify copy --identity FILE",
+        "serve --check --config FILE",
+        "topic list --servers 127.0.0.1:1 --ca-file FILE --cert-file FILE --key-file FILE",
+    ];
+
+    for command in commands {
+        let run = |file| home.run(&Vec::from_iter(command.replace("FILE", file).split(' ')));
+        let endless = run("/dev/zero");
+        assert!(
+            endless.stderr.contains("larger than"),
+            "{command}: {endless:?}"
+        );
+
+        let secret = run("token");
+        assert_eq!(secret.code, 2, "{command}: {secret:?}");
+        assert!(!secret.stderr.contains("c2VjcmV0"), "{command}: {secret:?}");
+    }
+}

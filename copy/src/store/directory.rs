@@ -84,6 +84,10 @@ impl Directory {
         let (path, name) = (self.path.join(name), name.to_owned());
         blocking(move || {
             if let Some(found) = if_exists(fs::metadata(&path)).map_err(failed("read", &path))? {
+                // A device or a pipe has no size to check, and may have no end.
+                if !found.is_file() && !found.is_dir() {
+                    return Err(Error::damaged(&name, "is not a regular file"));
+                }
                 check_size(&name, found.len())?;
             }
             let bytes = if_exists(fs::read(&path)).map_err(failed("read", &path))?;

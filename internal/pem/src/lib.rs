@@ -2,13 +2,14 @@
 //!
 //! Reads certificates and private keys from the text of PEM files, and explains why a file has
 //! none. Decides which permissions a private key's file may have. Replaces a certificate file
-//! atomically.
+//! atomically, and reads small files within a limit of size.
 //!
 //! Invariant: errors contain no byte of a file, because the wrong file may hold a private key. They
 //! consist only of texts in this source.
 #![forbid(unsafe_code)]
 
 mod error;
+mod file;
 mod permissions;
 mod platform;
 mod replacement;
@@ -23,6 +24,7 @@ use rustls_pki_types::{
 use crate::section::{BYTE_ORDER_MARK, Section};
 
 pub use crate::error::PemError;
+pub use crate::file::{FILE_BYTES_MAX, read_at_most, read_file, read_text_file};
 pub use crate::permissions::check_key_permissions;
 #[doc(hidden)]
 pub use crate::platform::sync_directory;

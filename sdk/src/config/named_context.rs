@@ -1,7 +1,5 @@
 //! Keeps the environment from leading a caller that names a context to another cluster.
 
-use std::fs;
-
 use quorate_protocol::ClusterId;
 
 use crate::config::{Options, Variable, environment_options};
@@ -50,7 +48,7 @@ fn check(name: &str, context: Chosen, variables: &[Variable]) -> Result<Option<C
 /// The CA that these options set. Connecting reports a file that cannot be read.
 fn ca_text(options: &[(String, String)]) -> Option<String> {
     let text = |(option, value): &(String, String)| match option.as_str() {
-        "client.ca_file" => fs::read_to_string(value).ok(),
+        "client.ca_file" => quorate_pem::read_text_file(value).ok(),
         "client.ca_pem" => Some(value.clone()),
         _ => None,
     };

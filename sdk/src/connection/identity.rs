@@ -5,7 +5,6 @@
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -204,7 +203,7 @@ impl<'a> IdentityFile<'a> {
 
     fn text(self) -> Result<Vec<u8>> {
         let text = match self.source {
-            PemSource::File(path) => File::open(path).and_then(read),
+            PemSource::File(path) => quorate_pem::read_file(path),
             PemSource::Text(text) => Ok(text.get()),
         };
         text.map_err(|error| self.unusable(&error.to_string()))
@@ -224,7 +223,7 @@ impl<'a> IdentityFile<'a> {
         // The permissions of the open file, because the path may name another file by now.
         let allowed = crate::runtime::platform::check_permissions(&file).map_err(failed)?;
         allowed.map_err(|error| self.unreadable(error))?;
-        read(file).map_err(failed)
+        quorate_pem::read_at_most(file, quorate_pem::FILE_BYTES_MAX).map_err(failed)
     }
 
     /// The error for a private key that is valid and cannot be used in TLS.
@@ -262,12 +261,6 @@ impl<'a> IdentityFile<'a> {
         };
         Error::new(ErrorCode::IDENTITY_FILES, message).with_help(help)
     }
-}
-
-fn read(mut file: File) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    file.read_to_end(&mut text)?;
-    Ok(text)
 }
 
 /// `spiffe://<trust domain>/<role>/<name>`.

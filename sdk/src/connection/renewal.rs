@@ -1,7 +1,6 @@
 //! Replaces this client's certificate with the one that a broker has issued for the same private
 //! key.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +125,7 @@ fn add_ca(ca: &PemSource, peer_ca: &str) -> Result<()> {
         }
     };
     let unreadable = |error: std::io::Error| unwritable(ca_file, &error);
-    let text = fs::read(ca_file).map_err(unreadable)?;
+    let text = quorate_pem::read_file(ca_file).map_err(unreadable)?;
     let Some(text) = quorate_pem::with_authorities(&text, peer_ca) else {
         return Ok(());
     };

@@ -3,7 +3,6 @@
 //! They have a file of their own: earlier versions refuse a context with an option that they do not
 //! know, and people edit the contexts file while commands run.
 
-use std::fs;
 use std::path::Path;
 
 use quorate_protocol::ClusterId;
@@ -25,7 +24,7 @@ impl KnownCluster {
     /// settings.
     #[must_use]
     pub fn read(file: &Path, learnt_with: &str) -> Self {
-        let text = fs::read_to_string(file).unwrap_or_default();
+        let text = quorate_pem::read_text_file(file).unwrap_or_default();
         let table = DeTable::parse(&text).ok();
         let value = |key: &str| table.as_ref()?.get_ref().get(key)?.get_ref().as_str();
         let counts = value("learnt_with") == Some(learnt_with);

@@ -6,7 +6,7 @@ mod known_cluster;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::{env, fmt, fs, io};
+use std::{env, fmt, io};
 
 // Unlike `toml::Table`, these need no serde, which would lengthen the first build of every
 // application.
@@ -62,7 +62,7 @@ impl Contexts {
                 "there is no directory for contexts: neither XDG_CONFIG_HOME nor {home} names one"
             ))
         })?;
-        let text = match fs::read_to_string(&file) {
+        let text = match quorate_pem::read_text_file(&file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => {
@@ -71,6 +71,7 @@ impl Contexts {
                     io::ErrorKind::InvalidData => {
                         "save the file as UTF-8; `>` in PowerShell writes UTF-16"
                     }
+                    io::ErrorKind::FileTooLarge => "move the file away: it holds something else",
                     _ => "check the path and its permissions",
                 };
                 return Err(Error::invalid(message).with_help(help));

@@ -1,11 +1,13 @@
 //! `quorate acl apply FILE`: atomically replaces all access rules with those in a file.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
-use quorate_broker::auth::Actions;
+use quorate_broker::auth::{ACCESS_RULES_MAX, Actions};
 use quorate_json::RuleView;
 use serde::Serialize;
+use serde::de::IgnoredAny;
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::mode::ChangeMode;
@@ -13,10 +15,14 @@ use crate::commands::acl::rule::{FileRule, RuleLine, RulesFile};
 use crate::commands::acl::wanted::WantedRule;
 use crate::commands::acl::{change, scope};
 use crate::failure::{Exit, Failure};
-use crate::input::toml_file::TomlFile;
+use crate::input::toml_file::{self, TomlFile};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
+
+/// Far above what a broker accepts. Each topic of a rule gets a copy of its principals and its note,
+/// so without a limit a small file could fill the memory.
+const RULE_TEXT_BYTES_MAX: usize = 4_096;
 
 /// Arguments of `acl apply`.
 #[derive(Debug, clap::Args)]
@@ -147,13 +153,10 @@ fn print(
 
 fn read(text: &str) -> Result<Vec<WantedRule>, String> {
     // A failed `acl suggest > FILE` leaves such a file.
-    if text
-        .parse::<toml::Table>()
-        .is_ok_and(|table| table.is_empty())
-    {
+    if toml_file::parse::<BTreeMap<String, IgnoredAny>>(text)?.is_empty() {
         return Err("it is empty; to remove all rules, write `rule = []`".to_owned());
     }
-    let file: RulesFile = toml::from_str(text).map_err(|error| error.to_string())?;
+    let file: RulesFile = toml_file::parse(text)?;
     wanted_rules(file.rule)
 }
 
@@ -176,6 +179,14 @@ pub(crate) fn wanted_rules(
             (None, Some(principals)) => (true, principals),
             _ => return Err("a rule has either `allow` or `deny`".to_owned()),
         };
+        if principals.len() + note.len() > RULE_TEXT_BYTES_MAX {
+            return Err("the principals or the note of a rule are too long".to_owned());
+        }
+        if wanted.len() + on.len() + groups.len() > ACCESS_RULES_MAX {
+            return Err(format!(
+                "a cluster has at most {ACCESS_RULES_MAX} rules, and each topic and group counts as one"
+            ));
+        }
         if to.is_empty() || (on.is_empty() && groups.is_empty()) {
             return Err(format!(
                 "the rule for {principals} needs `to`, and `on` or `groups`"
@@ -229,7 +240,7 @@ mod tests {
             ("[[rule]]\nallow = 'client/a'\nto = []\non = ['a']", "needs"),
             (
                 "[[rule]]\nallow = 'client/a'\nto = ['see']\ntopic = 'a'",
-                "topic",
+                "line 4: unknown key",
             ),
         ] {
             let refused = read(text).unwrap_err();

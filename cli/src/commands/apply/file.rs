@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate::AccessRule;
+use quorate_broker::auth::ACCESS_RULES_MAX;
 use quorate_copy::definitions::SettingTexts;
+use quorate_protocol::quantity::counted;
 use quorate_protocol::{TOPIC_QUOTA_PREFIX, TopicName};
 use serde::Deserialize;
 use toml::{Spanned, Value};
@@ -13,8 +15,14 @@ use crate::commands::acl::{FileRule, WantedRule, rules_as_toml, wanted_rules};
 use crate::commands::apply::definition::{Definition, DefinitionKind, readable};
 use crate::commands::apply::{group_topics, quotas};
 use crate::failure::Failure;
-use crate::input::bare_numbers;
-use crate::input::toml_file::TomlFile;
+use crate::input::toml_file::{self, TomlFile};
+
+/// A cluster has no more topics or groups. Each table costs a request, so they are counted first.
+const TABLES_MAX: usize = 10_000;
+/// The most problems that are listed.
+const PROBLEMS_MAX: usize = 100;
+/// Longer than any valid name. Each problem repeats the name of its table.
+const NAME_BYTES_MAX: usize = 512;
 
 type SpannedTable = Spanned<BTreeMap<String, Spanned<Value>>>;
 
@@ -33,8 +41,6 @@ pub(super) struct DefinitionsFile {
     pub(super) definitions: Vec<Definition>,
     /// `None` leaves the access rules as they are.
     pub(super) rules: Option<Vec<WantedRule>>,
-    /// A warning and its help for each number whose unit may not be the intended one.
-    pub(super) warnings: Vec<(String, String)>,
 }
 
 /// What is wrong in a file, by the offset of its first byte.
@@ -51,7 +57,7 @@ pub(super) fn read(path: &Path) -> Result<DefinitionsFile, Failure> {
 }
 
 fn parse(text: &str) -> Result<DefinitionsFile, String> {
-    let tables: FileTables = toml::from_str(text).map_err(|error| error.to_string())?;
+    let tables: FileTables = toml_file::parse(text).map_err(|problem| format!("  {problem}"))?;
     let lists = [
         (DefinitionKind::Topic, tables.topic),
         (DefinitionKind::Group, tables.group),
@@ -65,13 +71,19 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
     let line_ends: Vec<_> = text.match_indices('\n').map(|(offset, _)| offset).collect();
     let line = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
     let mut problems = FileProblems::new();
-    let mut warnings = Vec::new();
     let mut definitions = Vec::new();
     let mut starts = BTreeMap::new();
     for (kind, list) in lists {
-        for table in list.into_iter().flatten() {
+        let list = list.unwrap_or_default();
+        if list.len() > TABLES_MAX {
+            let tables = counted(list.len(), kind.table());
+            return Err(format!(
+                "  it has {tables}, and a file may have {TABLES_MAX}"
+            ));
+        }
+        for table in list {
             let start = table.span().start;
-            let Some(definition) = parse_table(kind, table, &mut problems, &mut warnings) else {
+            let Some(definition) = parse_table(kind, table, &mut problems) else {
                 continue;
             };
             if let Some(other) = starts.insert((kind, definition.name.clone()), start) {
@@ -86,26 +98,22 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
     let rules = tables.rule.map(|rules| parse_rules(rules, &mut problems));
 
     if problems.is_empty() {
-        return Ok(DefinitionsFile {
-            definitions,
-            rules,
-            warnings,
-        });
+        return Ok(DefinitionsFile { definitions, rules });
     }
 
     problems.sort();
     let lines = problems
         .iter()
+        .take(PROBLEMS_MAX)
         .map(|(offset, problem)| format!("  line {}: {problem}", line(*offset)));
     Err(lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Returns `None` if the table has no name.
+/// Returns `None` if the table has no usable name.
 fn parse_table(
     mut kind: DefinitionKind,
     table: SpannedTable,
     problems: &mut FileProblems,
-    warnings: &mut Vec<(String, String)>,
 ) -> Option<Definition> {
     let start = table.span().start;
     let mut table = table.into_inner();
@@ -116,6 +124,13 @@ fn parse_table(
         ));
         return None;
     };
+    if name.len() > NAME_BYTES_MAX {
+        problems.push((
+            start,
+            format!("the `name` of a {} is too long", kind.table()),
+        ));
+        return None;
+    }
 
     if kind.is_quota() && name.starts_with(TOPIC_QUOTA_PREFIX) {
         kind = DefinitionKind::TopicQuota;
@@ -134,10 +149,6 @@ fn parse_table(
             other => other.to_string(),
         };
 
-        let key = format!("{}.{setting}", kind.table());
-        let prefix = format!("{definition}: {setting} = ");
-        warnings.extend(bare_numbers::setting_warning(&key, &text, &prefix));
-
         let canonical = if kind == DefinitionKind::Group && setting == group_topics::SETTING {
             group_topics::parse(&value)
         } else {
@@ -145,6 +156,7 @@ fn parse_table(
         };
         match canonical {
             Ok(value) => drop(definition.settings.insert(setting, value)),
+            Err(_) if problems.len() >= PROBLEMS_MAX => {}
             Err(problem) => problems.push((offset, format!("{definition}: {setting}: {problem}"))),
         }
     }
@@ -170,6 +182,11 @@ fn parse_rules(rules: Vec<Spanned<FileRule>>, problems: &mut FileProblems) -> Ve
         match wanted_rules([rule.into_inner()]) {
             Ok(rules) => wanted.extend(rules),
             Err(problem) => problems.push((start, problem)),
+        }
+        if wanted.len() > ACCESS_RULES_MAX {
+            let problem = format!("a cluster has at most {ACCESS_RULES_MAX} rules");
+            problems.push((start, problem));
+            break;
         }
     }
     wanted
@@ -244,7 +261,10 @@ mod tests {
     fn wrong_file_is_refused_with_the_cause() {
         for (text, problem) in [
             ("# nothing\n", "it is empty"),
-            ("[[topics]]\nname = 'a'", "unknown field `topics`"),
+            (
+                "[[topics]]\nname = 'a'",
+                "line 1: unknown key, expected one of `topic`",
+            ),
             ("[[topic]]\nname = “a”", "line 2"),
             (
                 "[[topic]]\npartitions = 1",
@@ -277,6 +297,33 @@ mod tests {
             let refused = parse(text).unwrap_err();
             assert!(refused.contains(problem), "{text}: {refused}");
         }
+    }
+
+    #[test]
+    fn error_quotes_no_part_of_another_file() {
+        for text in [
+            "secret",
+            "secret==",
+            "secret = 1",
+            "'secret, expected secret' = 1",
+            "TOKEN='secret",
+            "topic = 'secret'",
+            "[secret]\n[secret]",
+            "[[rule]]\nto = 'secret'",
+        ] {
+            let refused = parse(text).unwrap_err();
+            assert!(refused.starts_with("  line "), "{text}: {refused}");
+            assert!(!refused.contains("secret"), "{text}: {refused}");
+        }
+    }
+
+    #[test]
+    fn tables_are_counted_before_they_are_checked() {
+        let refused = parse(&"[[topic]]\n".repeat(TABLES_MAX + 1)).unwrap_err();
+        assert!(refused.contains("it has 10001 topics"), "{refused}");
+
+        let refused = parse(&"[[topic]]\n".repeat(TABLES_MAX)).unwrap_err();
+        assert_eq!(refused.lines().count(), PROBLEMS_MAX);
     }
 
     #[test]

@@ -65,9 +65,6 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 
     let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
-    for (message, help) in &file.warnings {
-        output.remark(message, help);
-    }
 
     runtime::run(async {
         let planning = settings

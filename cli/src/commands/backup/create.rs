@@ -48,8 +48,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = every, default_value = "10s", requires = "follow")]
     every: Duration,
     /// Delete what is not needed to restore any moment of this last period, such as 30d
-    #[arg(long, value_name = "TIME", value_parser = prune::lenient_keep)]
-    keep: Option<prune::Keep>,
+    #[arg(long, value_name = "TIME", value_parser = prune::keep)]
+    keep: Option<Duration>,
     /// Copy these topics from their start, so that the new point needs none of their earlier files
     #[arg(
         long,
@@ -81,17 +81,6 @@ pub(crate) fn every(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    if let Some(prune::Keep {
-        time,
-        doubt: Some(doubt),
-    }) = &arguments.keep
-    {
-        let message = format!(
-            "--keep is read as {} seconds, and older points are deleted",
-            time.as_secs()
-        );
-        invocation.output.remark(&message, doubt);
-    }
     let topics = patterns(&arguments.topics)?;
     let store = arguments.s3.store(&arguments.destination)?;
     let store = arguments.recipients.apply(store)?;
@@ -178,20 +167,17 @@ async fn open(
             checked => checked?,
         }
     }
-    let (anew, keep) = (
-        patterns(&arguments.anew)?,
-        arguments.keep.as_ref().map(|keep| keep.time),
-    );
+    let anew = patterns(&arguments.anew)?;
     let mut opened = Box::pin(BackupJob::open(source(), store.clone())).await;
     // A full bucket refuses even the lease.
-    if let (Err(Error::Store { .. }), Some(keep)) = (&opened, keep) {
+    if let (Err(Error::Store { .. }), Some(keep)) = (&opened, arguments.keep) {
         let expiry = Box::pin(BackupJob::prune_unopened(&source(), store.clone(), keep)).await;
         let (_, freed_files) = report_expiry(expiry, output);
         if freed_files > 0 {
             opened = Box::pin(BackupJob::open(source(), store)).await;
         }
     }
-    Ok(opened?.with_keep(keep).with_anew(anew))
+    Ok(opened?.with_keep(arguments.keep).with_anew(anew))
 }
 
 /// Also `false` if there is no such point, or it cannot be read: the name is then refused.
@@ -249,7 +235,8 @@ async fn rounds(
             Err(_) => Ok(()),
         };
         let since_expiry = expired.filter(|_| arguments.follow).map(clock::since);
-        let keep = (arguments.keep.as_ref().map(|keep| keep.time))
+        let keep = arguments
+            .keep
             .filter(|keep| is_expiry_due(*keep, since_expiry, result.as_ref().err()));
         expired = keep.map_or(expired, |_| Some(began));
         let (has_expired, freed_files) = match keep {

@@ -1,7 +1,5 @@
 //! The options `--recipient` and `--identity`, and the files of keys that they name.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -10,11 +8,9 @@ use quorate_protocol::internal::shell_word;
 
 use crate::commands::backup::store::usage;
 use crate::failure::Failure;
-use crate::input::windows_text::decode_text;
+use crate::input::file;
 
 const HEADING: &str = "Encryption";
-/// Enough for a hundred post-quantum keys in UTF-16.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The option of the commands that write a backup.
 #[derive(Debug, clap::Args)]
@@ -104,14 +100,7 @@ fn is_key_text(text: &str) -> bool {
 
 /// The file is read once, so it may be a pipe.
 fn read<Key: FromStr<Err = Error>>(option: &str, path: &Path) -> Result<Vec<Key>, Failure> {
-    let mut bytes = Vec::new();
-    let source: std::io::Result<Box<dyn Read>> = if path == Path::new("-") {
-        Ok(Box::new(std::io::stdin()))
-    } else {
-        File::open(path).map(|file| Box::new(file) as _)
-    };
-    source
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+    let bytes = file::read(path, quorate_pem::FILE_BYTES_MAX)
         .map_err(|error| Failure::file(&format!("read {option}"), path, &error))?;
     let place = format!("{option} {}", path.display());
     let is_locked = [&b"age-encryption.org/"[..], b"-----BEGIN AGE"]
@@ -127,9 +116,8 @@ fn read<Key: FromStr<Err = Error>>(option: &str, path: &Path) -> Result<Vec<Key>
         ))
         .with_help("`age-keygen -o FILE` makes a pair of keys"));
     }
-    let text = decode_text(&bytes).filter(|_| bytes.len() as u64 <= FILE_BYTES_MAX);
-    let text = text.ok_or_else(|| {
-        Failure::usage(format!("{place} is not text of at most 1 MiB"))
+    let text = file::decode(bytes).ok_or_else(|| {
+        Failure::usage(format!("{place} is not UTF-8 or UTF-16 text"))
             .with_help("name a file with one key of age in each line")
     })?;
     parse(&place, &text)
@@ -231,7 +219,7 @@ mod tests {
                 count::<AgeIdentity>("age-encryption.org/v1\n"),
                 "is encrypted itself",
             ),
-            (count::<AgeIdentity>(long), "at most 1 MiB"),
+            (count::<AgeIdentity>(long), "larger than 1 MiB"),
         ] {
             let message = result.unwrap_err();
             assert!(

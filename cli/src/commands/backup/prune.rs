@@ -42,38 +42,21 @@ struct PruneOutput<'a> {
     held_back: Option<&'a str>,
 }
 
-/// A value of `--keep`.
-#[derive(Clone, Debug)]
-pub(super) struct Keep {
-    pub(super) time: Duration,
-    /// The advice for a spelling that other tools read as a longer time.
-    pub(super) doubt: Option<String>,
-}
-
-/// Refuses doubtful spellings, because deleted points do not come back. `backup create` was
-/// released with them, and only warns.
-fn keep(text: &str) -> Result<Duration, String> {
-    let Keep { time, doubt } = lenient_keep(text)?;
-    doubt.map_or(Ok(time), Err)
-}
-
-pub(super) fn lenient_keep(text: &str) -> Result<Keep, String> {
+/// Reads `--keep`. It refuses the spellings that other tools read as a longer time, because deleted
+/// points do not come back.
+pub(super) fn keep(text: &str) -> Result<Duration, String> {
     let text = text.trim();
-    if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
-        return Err("expected a time with its unit, such as 30d or 12h".to_owned());
-    }
-    let time = values::duration(text)?;
-    let doubt = match time.as_secs() {
-        0 if text.ends_with(['d', 'h', 'm']) => Some(
+    let time = values::lifetime(text)?;
+    match time.as_secs() {
+        0 if text.ends_with(['d', 'h', 'm']) => Err(
             "0 does not mean for ever: leave out --keep to keep all points, or write 0s to keep only the newest".to_owned(),
         ),
-        seconds @ ..3600 if text.ends_with('m') => Some(format!(
+        seconds @ ..3600 if text.ends_with('m') => Err(format!(
             "m means minutes: write {}d for months, or {seconds}s for minutes",
             seconds / 60 * 31
         )),
-        _ => None,
-    };
-    Ok(Keep { time, doubt })
+        _ => Ok(time),
+    }
 }
 
 pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failure> {

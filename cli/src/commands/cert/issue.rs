@@ -8,7 +8,7 @@ use quorate_certs::{Authority, IssueRequest, Role};
 use crate::commands::cert::issued;
 use crate::commands::cert::issued::IssuedOutput;
 use crate::failure::Failure;
-use crate::input::{values, windows_text};
+use crate::input::{file, values};
 use crate::invocation::Invocation;
 use crate::process::clock;
 
@@ -41,7 +41,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<(), F
     let csr = arguments
         .csr
         .as_deref()
-        .map(windows_text::read_text)
+        .map(|path| file::read_text(path, quorate_pem::FILE_BYTES_MAX))
         .transpose()?;
     let authority =
         Authority::load(&arguments.ca).map_err(|error| Failure::usage(error.to_string()))?;

@@ -1,6 +1,5 @@
 //! `quorate cert show FILE`: shows the content of each certificate in a file.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_broker::{Environment, identify_certificate};
@@ -123,7 +122,7 @@ fn print(
 
 fn mapping(file: &Path, broker: &Path, invocation: &Invocation) -> Result<MappingOutput, Failure> {
     let config = config::load(Some(broker), invocation)?;
-    let pem = fs::read(file).map_err(|error| Failure::file("read", file, &error))?;
+    let pem = quorate_pem::read_file(file).map_err(|error| Failure::file("read", file, &error))?;
     let found = identify_certificate(&config, &Environment::machine(), &pem);
     let found = found
         .map_err(|error| start_failed(&error))?

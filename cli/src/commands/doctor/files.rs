@@ -1,6 +1,5 @@
 //! Checks the certificate files: they exist, are valid, belong together, and the key is private.
 
-use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -92,7 +91,8 @@ fn certificate(path: Option<&Path>) -> (Check, Option<CertificateReport>) {
 
 /// The check of the certificate, or what is wrong with its chain.
 fn with_chain(check: Check, file: &Path, ca: &Path) -> Check {
-    let (Ok(certificate), Ok(ca)) = (fs::read(file), fs::read(ca)) else {
+    let (Ok(certificate), Ok(ca)) = (quorate_pem::read_file(file), quorate_pem::read_file(ca))
+    else {
         return check;
     };
     let now = clock::wall().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -211,6 +211,7 @@ fn same_cluster(identity: &Identity, ca: &CertificateReport) -> Check {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use quorate_certs::{InitRequest, Initialised};

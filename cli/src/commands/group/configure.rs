@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::{Output, group_settings};
 use crate::process::runtime;
@@ -18,7 +19,7 @@ pub(crate) struct Arguments {
     name: String,
     /// Settings such as retry_attempts_max=3: retry_backoff_ms, dead_letter, release, priority, and
     /// for a new group order and from
-    #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
+    #[arg(value_name = "SETTING=VALUE", value_parser = values::setting_pair)]
     settings: Vec<(String, String)>,
     /// Add a topic that the group consumes, so that it has a lag and holds back `release` even
     /// without members; may be repeated
@@ -62,13 +63,6 @@ struct PlannedGroup<'a> {
     effects: &'a [String],
 }
 
-fn setting(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("write a name and a value, such as retry_attempts_max=3")?;
-    Ok((name.trim().to_owned(), value.to_owned()))
-}
-
 pub(super) fn run(
     change: &GroupAction,
     arguments: &Arguments,
@@ -87,7 +81,7 @@ async fn configure(
     let work = async |client: &Client| {
         let mut request = (change.begin)(&client.admin(), &arguments.name);
         for (name, value) in &arguments.settings {
-            request = request.set(name, value);
+            request = request.set(name.trim(), value);
         }
         for topic in &arguments.topic {
             request = request.topic(topic);

@@ -28,8 +28,8 @@ pub(super) struct IdentityParts {
 impl IdentityParts {
     /// Takes the file apart. Its rules are checked later, with the whole configuration.
     pub(super) fn read(file: &Path) -> Result<Self, Failure> {
-        let text =
-            std::fs::read_to_string(file).map_err(|error| Failure::file("read", file, &error))?;
+        let text = quorate_pem::read_text_file(file)
+            .map_err(|error| Failure::file("read", file, &error))?;
         let refused = |problem: &str| {
             Failure::usage(format!("--identity {}: {problem}", file.display())).with_help(
                 "write only [[identity]] rules and the section [gateway.jwt] into it; --set takes other settings",

@@ -26,7 +26,6 @@ pub(super) async fn publish(
         () = stop.requested() => return Err(Failure::silent(Exit::Interrupted)),
         drafts = read_all(&mut pipeline.source, shared_bytes) => drafts?,
     };
-    pipeline.remark_on_artifacts(output);
     // With one time, the messages also become due and expire together.
     let now = clock::wall();
     let messages = (0..).zip(drafts);

@@ -1,15 +1,16 @@
-//! Reads messages from a file or standard input, one per line, with bounded memory.
+//! Reads messages from a file or standard input, one per line, with bounded memory. A line ends
+//! with LF, CRLF or CR, and may begin with a byte-order mark.
 
 use std::fs::File;
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 use std::path::Path;
 use std::{io, mem};
 
 use quorate_protocol::BATCH_BYTES_MAX;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt};
+use tokio::io::AsyncBufReadExt;
 
 use crate::failure::Failure;
-use crate::input::windows_text::{Encoding, WindowsArtifact};
+use crate::input::windows_text::Encoding;
 
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -17,19 +18,17 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// a batch, and UTF-8 takes at least half the bytes of UTF-16.
 const LINE_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX + 2;
 
-/// Reads lines without their newline character.
+/// Reads lines without their ends.
 #[derive(Debug)]
 pub(crate) struct Lines {
     source: LineSource,
-    /// Whether Windows text is converted; otherwise every byte except the newline is kept.
-    converts: bool,
     encoding: Encoding,
     position: u64,
     line_bytes_max: usize,
     /// The last line was truncated, and its rest is still unread.
     is_cut: bool,
-    has_carriage_returns: bool,
-    artifacts: Vec<WindowsArtifact>,
+    /// The last line ended with a carriage return, to which a newline would belong.
+    is_after_return: bool,
 }
 
 #[derive(Debug)]
@@ -41,22 +40,35 @@ enum LineSource {
 }
 
 impl LineSource {
-    /// Appends the input up to the next newline, at most `most` bytes, and returns the byte count.
+    /// Appends the input up to the next carriage return or newline, at most `most` bytes, and
+    /// returns the byte count.
     async fn read(&mut self, most: usize, line: &mut Vec<u8>) -> io::Result<usize> {
-        let limit = u64::try_from(most).unwrap_or(u64::MAX);
-        match self {
-            Self::File(reader) => Read::take(reader, limit).read_until(b'\n', line),
-            Self::Stdin(reader) => {
-                let mut reader = AsyncReadExt::take(reader, limit);
-                reader.read_until(b'\n', line).await
+        let mut count = 0;
+        while count < most {
+            let buffer = match self {
+                Self::File(reader) => reader.fill_buf()?,
+                Self::Stdin(reader) => reader.fill_buf().await?,
+            };
+            let end = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+            let length = end.map_or(buffer.len(), |end| end + 1).min(most - count);
+            line.extend(buffer.iter().take(length));
+            count += length;
+
+            match self {
+                Self::File(reader) => reader.consume(length),
+                Self::Stdin(reader) => reader.consume(length),
+            }
+            if length == 0 || end.is_some() {
+                break;
             }
         }
+        Ok(count)
     }
 }
 
 impl Lines {
     /// The lines of a file, and its length in bytes.
-    pub(crate) fn of_file(path: &Path, converts: bool) -> Result<(Self, u64), Failure> {
+    pub(crate) fn of_file(path: &Path) -> Result<(Self, u64), Failure> {
         let failed = |error| Failure::file("read", path, &error);
         let file = File::open(path).map_err(failed)?;
         let metadata = file.metadata().map_err(failed)?;
@@ -65,28 +77,23 @@ impl Lines {
         }
         let length = metadata.len();
         let reader = io::BufReader::with_capacity(BUFFER_BYTES, file);
-        Ok((
-            Self::new(LineSource::File(Box::new(reader)), converts),
-            length,
-        ))
+        Ok((Self::new(LineSource::File(Box::new(reader))), length))
     }
 
     /// The lines of standard input.
-    pub(crate) fn of_stdin(converts: bool) -> Self {
+    pub(crate) fn of_stdin() -> Self {
         let reader = tokio::io::BufReader::with_capacity(BUFFER_BYTES, tokio::io::stdin());
-        Self::new(LineSource::Stdin(reader), converts)
+        Self::new(LineSource::Stdin(reader))
     }
 
-    const fn new(source: LineSource, converts: bool) -> Self {
+    const fn new(source: LineSource) -> Self {
         Self {
             source,
-            converts,
             encoding: Encoding::Bytes,
             position: 0,
             line_bytes_max: LINE_BYTES_MAX,
             is_cut: false,
-            has_carriage_returns: false,
-            artifacts: Vec::new(),
+            is_after_return: false,
         }
     }
 
@@ -101,11 +108,6 @@ impl Lines {
         self.position
     }
 
-    /// Takes the Windows text artifacts found since the last call, except for converted ones.
-    pub(crate) fn take_artifacts(&mut self) -> Vec<WindowsArtifact> {
-        mem::take(&mut self.artifacts)
-    }
-
     /// The next line; `None` at the end. Not cancel-safe: dropping the future loses a partly read
     /// line.
     ///
@@ -113,73 +115,54 @@ impl Lines {
     /// The input cannot be read, or is not the UTF-16 that its byte-order mark promises.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         while mem::take(&mut self.is_cut) {
-            self.read_line().await?;
+            let rest = self.read_line().await?;
+            self.is_after_return = self.encoding.line_end(&rest) == Some(b'\r');
             // Lets a signal interrupt an endless line.
             tokio::task::yield_now().await;
         }
-        let is_first = self.position == 0;
-        let mut line = self.read_line().await?;
-        if is_first && has_only_carriage_returns(&line) {
-            self.artifacts.push(WindowsArtifact::OnlyCarriageReturns);
+
+        loop {
+            let line = self.read_line().await?;
+            let end = self.encoding.line_end(&line);
+            let was_after_return = mem::replace(&mut self.is_after_return, end == Some(b'\r'));
+            if self.is_cut {
+                return Ok(Some(line));
+            }
+
+            let mut line = self.encoding.decode(line).ok_or_else(invalid)?;
+            if line.is_empty() {
+                return Ok(None);
+            }
+            // Looking for this newline right after the return would hold back a line of a pipe.
+            if was_after_return && line == b"\n" {
+                continue;
+            }
+            line.pop_if(|_| end.is_some());
+            return Ok(Some(line));
         }
-        if !self.converts {
-            self.find_artifacts(&line, is_first);
-        } else if is_first {
-            let (_, mark) = Encoding::of(&line);
-            line.drain(..mark);
-        }
-        if line.is_empty() {
-            return Ok(None);
-        }
-        if self.converts && !self.is_cut {
-            let line = self.encoding.decode(line);
-            return line.map(Some).ok_or_else(invalid);
-        }
-        line.pop_if(|last| *last == b'\n');
-        Ok(Some(line))
     }
 
-    /// The next line with its newline, truncated if it is too long. Empty at the end of the input.
+    /// The next line with its end, truncated if it is too long. Empty at the end of the input.
     async fn read_line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         while line.len() < self.line_bytes_max {
             let most = match self.encoding {
-                // The second byte of what may be a newline.
+                // The second byte of what may end the line.
                 Encoding::Utf16Little if !line.len().is_multiple_of(2) => 1,
                 _ => self.line_bytes_max - line.len(),
             };
             let count = self.source.read(most, &mut line).await?;
-            if self.position == 0 && self.converts {
-                (self.encoding, _) = Encoding::of(&line);
+            if self.position == 0 {
+                self.encoding = Encoding::of(&line);
             }
             self.position += u64::try_from(count).unwrap_or_default();
-            if count == 0 || self.encoding.is_whole(&line) {
+            if count == 0 || self.encoding.line_end(&line).is_some() {
                 return Ok(line);
             }
         }
         self.is_cut = true;
         Ok(line)
     }
-
-    fn find_artifacts(&mut self, line: &[u8], is_first: bool) {
-        if is_first {
-            self.artifacts.extend(match Encoding::of(line) {
-                (Encoding::Bytes, 0) => None,
-                (Encoding::Bytes, _) => Some(WindowsArtifact::Mark),
-                (Encoding::Utf16Little | Encoding::Utf16Big, _) => Some(WindowsArtifact::Utf16),
-            });
-        }
-        if !self.has_carriage_returns && line.ends_with(b"\r\n") {
-            self.has_carriage_returns = true;
-            self.artifacts.push(WindowsArtifact::CarriageReturn);
-        }
-    }
-}
-
-/// Text has no zero bytes, unlike most binary data.
-fn has_only_carriage_returns(first_line: &[u8]) -> bool {
-    let before_end = first_line.split_last().map_or(first_line, |(_, rest)| rest);
-    !first_line.ends_with(b"\n") && before_end.contains(&b'\r') && !first_line.contains(&0)
 }
 
 fn invalid() -> io::Error {
@@ -191,22 +174,22 @@ fn invalid() -> io::Error {
 mod tests {
     use super::*;
 
-    fn lines(text: &[u8], converts: bool) -> Lines {
+    fn lines(text: &[u8]) -> Lines {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lines");
         std::fs::write(&path, text).unwrap();
-        let (lines, length) = Lines::of_file(&path, converts).unwrap();
+        let (lines, length) = Lines::of_file(&path).unwrap();
         assert_eq!(length, u64::try_from(text.len()).unwrap());
         lines
     }
 
-    async fn all(text: &[u8], converts: bool) -> (Vec<Vec<u8>>, Vec<WindowsArtifact>) {
-        let (mut lines, mut found) = (lines(text, converts), Vec::new());
+    async fn all(text: &[u8]) -> Vec<Vec<u8>> {
+        let (mut lines, mut found) = (lines(text), Vec::new());
         while let Some(line) = lines.next().await.unwrap() {
             found.push(line);
         }
         assert_eq!(lines.position(), u64::try_from(text.len()).unwrap());
-        (found, lines.take_artifacts())
+        found
     }
 
     fn utf_16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -215,60 +198,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn line_is_read_without_its_newline() {
-        let (found, artifacts) = all(b"one\n\nthree\r\n\xff", false).await;
-        let expected: [&[u8]; 4] = [b"one", b"", b"three\r", b"\xff"];
-        assert_eq!(
-            (found, artifacts),
-            (
-                expected.map(Vec::from).into(),
-                vec![WindowsArtifact::CarriageReturn]
-            )
-        );
+    async fn bytes_of_a_line_need_not_be_text() {
+        assert_eq!(all(b"\xe9\0\n\xff").await, [&b"\xe9\0"[..], b"\xff"]);
     }
 
     #[tokio::test]
-    async fn text_of_windows_is_reported_and_kept() {
-        let (found, artifacts) = all(b"\xef\xbb\xbfone\r\ntwo\r\n", false).await;
-        assert_eq!(found, [&b"\xef\xbb\xbfone\r"[..], b"two\r"]);
-        assert_eq!(
-            artifacts,
-            [WindowsArtifact::Mark, WindowsArtifact::CarriageReturn]
-        );
-        let text = utf_16("one\n", u16::to_le_bytes);
-        let (found, artifacts) = all(&text, false).await;
-        assert_eq!(
-            (found.concat().len(), artifacts),
-            (text.len() - 1, vec![WindowsArtifact::Utf16])
-        );
-    }
-
-    #[tokio::test]
-    async fn lines_that_end_with_a_carriage_return_alone_are_reported() {
-        for converts in [false, true] {
-            let (found, artifacts) = all(b"one\rtwo\r", converts).await;
-            assert_eq!(found, [b"one\rtwo\r"]);
-            assert_eq!(artifacts, [WindowsArtifact::OnlyCarriageReturns]);
-
-            for text in [&b"one\r"[..], b"a\rb\nc\rd", b"\0\r\x01"] {
-                assert_eq!(all(text, converts).await.1, []);
+    async fn lines_are_the_same_in_each_encoding_and_with_each_end() {
+        // In UTF-16, these letters have the bytes of a newline and of a carriage return.
+        let expected = ["", "one", "", "ఊਊ\u{d0d}😀", "last"];
+        for end in ["\n", "\r\n", "\r"] {
+            for text in [expected.join(end), expected.join(end) + end] {
+                for bytes in [
+                    format!("\u{feff}{text}").into_bytes(),
+                    utf_16(&text, u16::to_le_bytes),
+                    utf_16(&text, u16::to_be_bytes),
+                    text.into_bytes(),
+                ] {
+                    assert_eq!(all(&bytes).await, expected.map(str::as_bytes), "{bytes:?}");
+                }
             }
         }
     }
 
     #[tokio::test]
-    async fn text_of_windows_is_converted_if_asked() {
-        // The second byte of ఊ and both of ਊ are those of a newline.
-        let text = "one\r\n\r\nఊਊ😀\r\nrest\r";
-        let expected = ["one", "", "ఊਊ😀", "rest\r"].map(|line| line.as_bytes().to_vec());
-        let utf_8 = format!("\u{feff}{text}").into_bytes();
-        let little = utf_16(text, u16::to_le_bytes);
-        for bytes in [utf_8, little, utf_16(text, u16::to_be_bytes)] {
-            assert_eq!(all(&bytes, true).await, (expected.to_vec(), Vec::new()));
-        }
-        for mark in ["\u{feff}".into(), utf_16("", u16::to_le_bytes), Vec::new()] {
-            assert_eq!(all(&mark, true).await.0, Vec::<Vec<u8>>::new());
-        }
+    async fn joined_files_may_differ_in_marks_and_ends() {
+        let text = "a\r\n\u{feff}b\rc\n\u{feff}";
+        assert_eq!(all(text.as_bytes()).await, [b"a", b"b", b"c"]);
     }
 
     #[tokio::test]
@@ -278,7 +233,7 @@ mod tests {
             b"\xff\xfe\x00\xd8",
             b"\xfe\xff\x00\x0a\x00",
         ] {
-            let mut lines = lines(text, true);
+            let mut lines = lines(text);
             let mut found = lines.next().await;
             if found.as_ref().is_ok_and(Option::is_some) {
                 found = lines.next().await;
@@ -290,13 +245,12 @@ mod tests {
     #[tokio::test]
     async fn long_line_is_cut_and_its_rest_skipped() {
         let mut text = vec![b'a'; 2 * LINE_BYTES_MAX + 1];
-        text.extend(b"\nnext\n");
-        for converts in [false, true] {
-            let mut lines = lines(&text, converts);
-            let long = lines.next().await.unwrap().unwrap();
-            assert_eq!(long.len(), LINE_BYTES_MAX);
-            assert_eq!(lines.next().await.unwrap(), Some(b"next".to_vec()));
-            assert_eq!(lines.next().await.unwrap(), None);
-        }
+        text.extend(b"\r\nnext\n");
+
+        let mut lines = lines(&text);
+        let long = lines.next().await.unwrap().unwrap();
+        assert_eq!(long.len(), LINE_BYTES_MAX);
+        assert_eq!(lines.next().await.unwrap(), Some(b"next".to_vec()));
+        assert_eq!(lines.next().await.unwrap(), None);
     }
 }

@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
     /// Private key (PEM) of this client
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Publish each line of this file as a message
+    /// Publish each line of this file as a message, without its LF, CRLF or CR
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Publish each line of standard input as a message
@@ -62,11 +62,10 @@ pub(crate) struct Arguments {
     records: Option<PathBuf>,
     /// Publish this whole file as one message, byte for byte. `-` is standard input
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["message", "input", "windows_text", "sequence", "delete"])]
+    #[arg(conflicts_with_all = ["message", "input", "sequence", "delete"])]
     value_file: Option<PathBuf>,
-    /// Convert Windows text: publish UTF-16 as UTF-8, and strip the byte-order mark and carriage
-    /// returns
-    #[arg(long, requires = "input")]
+    /// Has no effect: lines are always converted
+    #[arg(long, requires = "input", conflicts_with = "value_file", hide = true)]
     windows_text: bool,
     /// Number of messages; 0 = no limit [default: 1, or all lines]
     #[arg(long, value_name = "N", value_parser = values::number::<u64>)]
@@ -95,7 +94,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
     /// Read all messages first, then store them next to each other in one partition, or store none.
-    /// They must fit one batch. --expect-end is the condition of the whole batch
+    /// They must fit one batch. With ids, a topic of several partitions needs --key or --partition.
+    /// --expect-end is the condition of the whole batch
     #[arg(long, conflicts_with_all = ["spool", "rate", "expect_newest"])]
     atomic: bool,
     /// Store the message only if it gets this offset, that is, if no other producer has appended
@@ -113,7 +113,7 @@ pub(crate) struct Arguments {
     delay: Option<Duration>,
     /// Expire each message this long after publishing, such as 10m; subscriptions, groups and `get`
     /// then skip it
-    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    #[arg(long, value_name = "TIME", value_parser = values::lifetime)]
     ttl: Option<Duration>,
     /// When a message counts as acknowledged: quorum, leader or none [default: the topic's setting]
     #[arg(long, value_name = "LEVEL")]
@@ -139,14 +139,32 @@ impl Arguments {
             return ValueSource::whole_file(path, count);
         }
         match (&self.file, &self.message) {
-            (Some(path), _) => ValueSource::file(path, self.count, self.windows_text),
-            _ if self.stdin_lines => Ok(ValueSource::stdin(self.count, self.windows_text)),
+            (Some(path), _) => ValueSource::file(path, self.count),
+            _ if self.stdin_lines => Ok(ValueSource::stdin(self.count)),
             _ if self.delete => Ok(ValueSource::repeat("", count)),
             _ if self.sequence => Ok(ValueSource::sequence(prefix(), count)),
+            (None, Some(message)) if message == STDIN => {
+                Err(Failure::usage("a dash as MESSAGE does not read standard input").with_help(
+                    "use --stdin-lines, --records - or --value-file -; to publish a dash: printf - | quorate pub TOPIC --value-file -",
+                ))
+            }
             (None, Some(message)) => Ok(ValueSource::repeat(message, count)),
             (None, None) => Err(Failure::usage("there is nothing to publish")
                 .with_help("give a MESSAGE, --file FILE, --stdin-lines, --records FILE, --value-file FILE or --sequence")),
         }
+    }
+
+    /// The client refuses such a message too, but only after it has connected, and once for each.
+    fn check_times(&self) -> Result<(), Failure> {
+        if let (Some(delay), Some(ttl)) = (self.delay, self.ttl)
+            && ttl <= delay
+        {
+            return Err(
+                Failure::usage("the messages would expire before their --delay is over")
+                    .with_help("--ttl counts from publishing too, so make it longer than --delay"),
+            );
+        }
+        Ok(())
     }
 
     /// Whether only one message can be published: then `--id` is used unchanged.
@@ -184,13 +202,8 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     } else {
         logging::start_client(invocation.verbose);
     }
+    arguments.check_times()?;
     let source = arguments.source()?;
-    if arguments.message.as_deref() == Some(STDIN) && !arguments.sequence {
-        invocation.output.remark(
-            "the message is a dash; standard input is not read",
-            "to read it, use --stdin-lines, --records - or --value-file -",
-        );
-    }
     let template = Template {
         single: arguments.is_single(),
         atomic: arguments.atomic,

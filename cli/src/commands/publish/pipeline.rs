@@ -121,7 +121,6 @@ impl Pipeline {
                     None
                 }
             };
-            self.remark_on_artifacts(output);
             let Some(mut sent) = sent else { break };
             let (stored, is_stored) = self.template.is_chained().then(oneshot::channel).unzip();
             sent.stored = stored;
@@ -149,12 +148,6 @@ impl Pipeline {
         }
         progress.finish_and_clear();
         Ok(interrupted)
-    }
-
-    pub(super) fn remark_on_artifacts(&mut self, output: &Output) {
-        for artifact in self.source.take_artifacts() {
-            output.remark(&artifact.to_string(), artifact.help());
-        }
     }
 
     async fn send_next(

@@ -25,7 +25,7 @@ pub(super) struct JsonRecords {
 }
 
 impl JsonRecords {
-    /// A record may take `bytes_max` of the input. `lines` must convert Windows text.
+    /// A record may take `bytes_max` of the input.
     pub(super) fn new(lines: Lines, bytes_max: usize) -> Self {
         Self {
             lines: lines.truncated_at(bytes_max + 1),
@@ -94,19 +94,14 @@ impl JsonRecords {
         let line = String::from_utf8(line)
             .ok()
             .filter(|line| !line.contains('\0'));
-        let mut line = line.ok_or_else(not_text)?;
-        // Each of several concatenated files may begin with a byte-order mark.
-        if line.starts_with('\u{feff}') {
-            line.remove(0);
-        }
-        Ok(Some(line))
+        line.ok_or_else(not_text).map(Some)
     }
 }
 
 fn invalid(problem: &str) -> Failure {
     Failure::usage(format!("{problem:.PROBLEM_CHARS_MAX$}")).with_help(
         "--records reads objects such as {\"key\":\"ann\",\"value\":\"3 apples\"}, as \
-         `quorate sub --json` writes them; --file and --stdin-lines publish lines as they are",
+         `quorate sub --json` writes them; --file and --stdin-lines publish plain lines",
     )
 }
 
@@ -153,7 +148,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("records");
         std::fs::write(&path, text).unwrap();
-        let (lines, _) = Lines::of_file(&path, true).unwrap();
+        let (lines, _) = Lines::of_file(&path).unwrap();
         let (mut records, mut found) = (JsonRecords::new(lines, bytes_max), Vec::new());
         let message = |failure: Failure| failure.message().to_owned();
         while let Some(draft) = records.next().await.map_err(message)? {

@@ -1,8 +1,6 @@
 //! The source of published values: a repeated value, a sequence, lines, or records.
 
-use std::fs::File;
 use std::io;
-use std::io::Read;
 use std::path::Path;
 
 use indicatif::ProgressBar;
@@ -13,8 +11,7 @@ use crate::commands::publish::draft::Draft;
 use crate::commands::publish::lines::Lines;
 use crate::commands::publish::records::{JsonRecords, RECORD_TEXT_BYTES_MAX};
 use crate::failure::{Exit, Failure};
-use crate::input::STDIN;
-use crate::input::windows_text::WindowsArtifact;
+use crate::input::{STDIN, file};
 use crate::output::Output;
 use crate::output::encoding::counted;
 
@@ -50,9 +47,9 @@ impl ValueSource {
         Self::new(Kind::Sequence { prefix, next: 1 }, Some(count))
     }
 
-    /// The lines of a file, at most `count`. `converts` enables the conversion of Windows text.
-    pub(super) fn file(path: &Path, count: Option<u64>, converts: bool) -> Result<Self, Failure> {
-        let (lines, length) = Lines::of_file(path, converts)?;
+    /// The lines of a file, at most `count`.
+    pub(super) fn file(path: &Path, count: Option<u64>) -> Result<Self, Failure> {
+        let (lines, length) = Lines::of_file(path)?;
         Ok(Self {
             length,
             ..Self::new(Kind::Lines(lines), count)
@@ -60,16 +57,16 @@ impl ValueSource {
     }
 
     /// The lines of standard input, as those of a file.
-    pub(super) fn stdin(count: Option<u64>, converts: bool) -> Self {
-        Self::new(Kind::Lines(Lines::of_stdin(converts)), count)
+    pub(super) fn stdin(count: Option<u64>) -> Self {
+        Self::new(Kind::Lines(Lines::of_stdin()), count)
     }
 
     /// The records of a file or of standard input, at most `count`.
     pub(super) fn records(path: &Path, count: Option<u64>) -> Result<Self, Failure> {
         let (lines, length) = if path == Path::new(STDIN) {
-            (Lines::of_stdin(true), 0)
+            (Lines::of_stdin(), 0)
         } else {
-            Lines::of_file(path, true)?
+            Lines::of_file(path)?
         };
         let records = JsonRecords::new(lines, RECORD_TEXT_BYTES_MAX);
         Ok(Self {
@@ -80,21 +77,16 @@ impl ValueSource {
 
     /// All bytes of a file or of standard input as one value, `count` times; 0 = no limit.
     pub(super) fn whole_file(path: &Path, count: u64) -> Result<Self, Failure> {
-        let (mut value, limit) = (Vec::new(), BATCH_BYTES_MAX as u64 + 1);
-        let read = if path == Path::new(STDIN) {
-            io::stdin().take(limit).read_to_end(&mut value)
-        } else {
-            File::open(path).and_then(|file| file.take(limit).read_to_end(&mut value))
-        };
-        if read.map_err(|error| Failure::file("read", path, &error))? > BATCH_BYTES_MAX {
+        let value = file::read(path, BATCH_BYTES_MAX as u64).map_err(|error| {
+            if error.kind() != io::ErrorKind::FileTooLarge {
+                return Failure::file("read", path, &error);
+            }
             let message = format!(
                 "--value-file has more than {BATCH_BYTES_MAX} bytes, which no topic accepts"
             );
-            return Err(
-                Failure::new(ErrorCode::BATCH_TOO_LARGE, Exit::Failed, message)
-                    .with_help("split the file, or store it elsewhere and publish its address"),
-            );
-        }
+            Failure::new(ErrorCode::BATCH_TOO_LARGE, Exit::Failed, message)
+                .with_help("split the file, or store it elsewhere and publish its address")
+        })?;
         Ok(Self::new(Kind::Repeat(value), Some(count)))
     }
 
@@ -134,14 +126,6 @@ impl ValueSource {
             Kind::Records(records) if self.length > 0 => progress.set_position(records.position()),
             Kind::Records(_) => progress.set_message(counted(index + 1, "record") + " read"),
             Kind::Lines(_) | Kind::Repeat(_) | Kind::Sequence { .. } => {}
-        }
-    }
-
-    /// Takes the Windows text artifacts found in unconverted lines since the last call.
-    pub(super) fn take_artifacts(&mut self) -> Vec<WindowsArtifact> {
-        match &mut self.kind {
-            Kind::Lines(lines) => lines.take_artifacts(),
-            Kind::Repeat(_) | Kind::Sequence { .. } | Kind::Records(_) => Vec::new(),
         }
     }
 
@@ -202,15 +186,15 @@ mod tests {
         let path = dir.path().join("lines");
         std::fs::write(&path, "a\nb\nc\n").unwrap();
         assert_eq!(
-            all(ValueSource::file(&path, None, false).unwrap()).await,
+            all(ValueSource::file(&path, None).unwrap()).await,
             ["a", "b", "c"]
         );
         assert_eq!(
-            all(ValueSource::file(&path, Some(2), false).unwrap()).await,
+            all(ValueSource::file(&path, Some(2)).unwrap()).await,
             ["a", "b"]
         );
         assert_eq!(
-            all(ValueSource::file(&path, Some(0), false).unwrap()).await,
+            all(ValueSource::file(&path, Some(0)).unwrap()).await,
             ["a", "b", "c"]
         );
     }

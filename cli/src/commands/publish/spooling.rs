@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use crate::client::settings::Settings;
 use crate::commands::publish::draft::Draft;
 use crate::commands::publish::pipeline::Pipeline;
+use crate::commands::publish::template::Template;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::output::encoding::counted;
@@ -147,11 +148,8 @@ async fn read_all<'a>(
         let Some(draft) = pipeline.source.next().await? else {
             break;
         };
-        check_times(spool, &draft)?;
+        check_record(spool, &draft, template)?;
         pipeline.source.update_progress(&progress, index);
-        for artifact in pipeline.source.take_artifacts() {
-            output.remark(&artifact.to_string(), artifact.help());
-        }
         if let Some(rate) = pipeline.rate {
             tokio::time::sleep_until(start + rate.due(index)).await;
         }
@@ -173,19 +171,30 @@ async fn read_all<'a>(
     Ok(())
 }
 
-/// Lets the spool check the times of one record without writing it. Its error for a whole group
-/// would not say which record is invalid.
-fn check_times(spool: &Spool, draft: &Draft) -> Result<(), Failure> {
+/// Lets the spool check the times and the id of one record without writing it. Its error for a
+/// whole group would not say which record is invalid.
+fn check_record(spool: &Spool, draft: &Draft, template: &Template) -> Result<(), Failure> {
+    let mut times = Vec::new();
     for (name, value) in &draft.headers {
-        if matches!(name.as_str(), EXPIRES_HEADER | DELIVER_AT_HEADER) {
-            let checked = spool.messages().push(&MessageRef {
-                headers: &[(name.as_str(), value.as_deref())],
-                ..MessageRef::default()
-            });
-            checked.map_err(|error| Failure::from(error).with_line(draft.line))?;
+        let is_kept_time = match name.as_str() {
+            EXPIRES_HEADER => template.ttl.is_none(),
+            DELIVER_AT_HEADER => template.delay.is_none(),
+            _ => false,
+        };
+        if is_kept_time {
+            times.push((name.as_str(), value.as_deref()));
         }
     }
-    Ok(())
+    if times.is_empty() && draft.id.is_none() {
+        return Ok(());
+    }
+
+    let checked = spool.messages().push(&MessageRef {
+        headers: &times,
+        id: draft.id,
+        ..MessageRef::default()
+    });
+    checked.map_err(|error| Failure::from(error).with_line(draft.line))
 }
 
 /// A message that is too large is reported and left out. Any other error ends the command.

@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "BYTES")]
     retention_bytes: Option<String>,
     /// Delete records after this time, such as 7d; 0 = never [default: 0]
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::lifetime_or_zero)]
     retention_time: Option<Duration>,
     /// Where records are stored: file, memory, or compacted = in files, only the newest record of
     /// each key [default: file]
@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "LEVEL")]
     ack: Option<String>,
     /// How long message ids are remembered to detect duplicates, such as 24h [default: 1h]
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::lifetime_or_zero)]
     dedup_window: Option<Duration>,
     /// A cap on the message ids that a partition remembers, or none [default: none]
     #[arg(long, value_name = "COUNT")]

@@ -4,9 +4,9 @@
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
+use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use crate::server::audit_log::chain::ChainEnd;
 
@@ -34,7 +34,9 @@ impl EndFile {
 
     /// `None` if the file does not exist or cannot be used.
     pub(super) fn load(&self) -> Option<ChainEnd> {
-        match fs::read(&self.path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        match quorate_pem::read_file(&self.path)
+            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+        {
             Ok(end) => Some(end),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {

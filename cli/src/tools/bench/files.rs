@@ -6,15 +6,23 @@ use std::path::Path;
 use quorate_bench::{Latency, Report, Run};
 
 use crate::failure::Failure;
+use crate::input::file;
+
+/// Enough for the report of a run of several days.
+const REPORT_BYTES_MAX: u64 = 64 << 20;
 
 /// Reads an older report for `--compare`.
 pub(super) fn load(path: &Path) -> Result<Report, Failure> {
-    let text = fs::read_to_string(path).map_err(|error| Failure::file("read", path, &error))?;
+    let text = file::read_text(path, REPORT_BYTES_MAX)?;
     serde_json::from_str(&text).map_err(|error| {
-        Failure::usage(format!(
-            "{} is not a report of `quorate bench`: {error}",
-            path.display()
-        ))
+        // The parser's message may quote the file.
+        let message = format!(
+            "{} is not a report of `quorate bench`: line {}, column {}",
+            path.display(),
+            error.line(),
+            error.column()
+        );
+        Failure::usage(message).with_help("name a file that `quorate bench` has written")
     })
 }
 
