@@ -41,7 +41,7 @@ impl Contexts {
     /// Reads the contexts in the default place below the home directory of another user.
     pub(crate) fn load_in(home: &Path) -> Result<Self, Failure> {
         let file = home.join(".config/quorate/contexts.toml");
-        let text = match fs::read_to_string(&file) {
+        let text = match quorate_pem::read_text_file(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.map_err(|error| Failure::file("read", &file, &error))?,
         };
@@ -119,8 +119,7 @@ impl Contexts {
         Ok(selects)
     }
 
-    /// Adds or replaces a context with these client and gateway settings, and selects it. Returns
-    /// the replaced one.
+    /// Adds or replaces a context with these client and gateway settings. Returns the replaced one.
     pub(crate) fn put(
         &mut self,
         name: &str,
@@ -133,7 +132,7 @@ impl Contexts {
         let context = sections
             .map(|(section, keys)| (section.to_owned(), Value::Table(texts(keys))))
             .collect();
-        self.insert(name, context, true)
+        self.insert(name, context, false)
     }
 
     fn insert(
@@ -406,6 +405,7 @@ mod tests {
         contexts
             .put("dev", &[("servers", "127.0.0.1:4747".to_owned())], &[])
             .unwrap();
+        contexts.select("dev").unwrap();
         contexts.save().unwrap();
         let again = read(&path);
         assert_eq!(again.current(), Some("dev"));
@@ -455,6 +455,7 @@ mod tests {
         assert!(!contexts.add("c", &[]).unwrap());
         assert!(contexts.known.text().starts_with(&selected));
         contexts.put("c", &client, &[]).unwrap();
+        contexts.select("c").unwrap();
         contexts.remove("c").unwrap();
         assert_eq!(contexts.current(), None);
         assert_eq!(

@@ -95,10 +95,32 @@ fn second_cluster_restores_the_context_of_the_first() {
     let mut first = JsonProcess::start(&mut home.command(&kept));
     first.event("ready");
     let before = home.json(&["ctx", "show"]);
-    let second = home.run(&["dev", "--nodes", "1", "--base-port", "0", "--", "true"]);
-    assert_eq!(second.code, 0, "{}", second.stderr);
+    let mut second = JsonProcess::start(&mut home.command(&DEV));
+    second.event("ready");
+    assert_eq!(second.end(Signal::TERM), Some(0));
     assert_eq!(home.json(&["ctx", "show"]), before);
     home.json(&["topic", "list"]);
+}
+
+#[quorate_tests::test]
+fn cluster_of_a_command_gets_no_message_of_another_program() {
+    let home = Home::new();
+    let mut first = JsonProcess::start(&mut home.command(&DEV));
+    first.event("ready");
+    let before = home.json(&["ctx", "list"]);
+
+    let script =
+        r#""$0" pub orders own && env -i XDG_CONFIG_HOME="$XDG_CONFIG_HOME" "$0" pub orders other"#;
+    let ran = home.run(&[&DEV[..], &["--", "sh", "-c", script, binary()]].concat());
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(home.run(&["read", "orders"]).stdout, "other\n");
+    assert_eq!(home.json(&["ctx", "list"]), before);
+
+    let named = home.run(&[&DEV[..], &["--context", "dev", "--", "true"]].concat());
+    assert!(
+        named.code == 2 && named.stderr.contains("another cluster"),
+        "{named:?}"
+    );
 }
 
 #[quorate_tests::test]

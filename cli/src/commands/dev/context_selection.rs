@@ -1,4 +1,7 @@
-//! Selects the context of a development cluster, and restores the previous selection at the end.
+//! Writes the context of a development cluster, and restores what it replaced at the end.
+//!
+//! Invariant: a cluster for one command changes no context of another cluster and selects none, so
+//! other programs of the user do not reach it.
 
 use std::path::PathBuf;
 
@@ -6,45 +9,73 @@ use crate::client::contexts::{Contexts, Replaced};
 use crate::failure::Failure;
 use crate::local::Layout;
 
+const CONTEXT_DEFAULT: &str = "dev";
+
+/// Which programs a cluster is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Audience {
+    /// All programs of the user that name no other context.
+    User,
+    /// The command of `dev -- CMD`.
+    Command,
+}
+
 /// The created context, and what it replaced.
 pub(super) struct ContextSelection {
-    context: String,
+    pub(super) context: String,
+    audience: Audience,
     replaced: Option<Replaced>,
     previous: Option<String>,
 }
 
 impl ContextSelection {
-    /// Creates and selects the context of a cluster.
-    pub(super) fn make(context: &str, layout: &Layout) -> Result<Self, Failure> {
+    /// Creates the context of a cluster, and selects it if the cluster is for the user.
+    pub(super) fn make(
+        named: Option<&str>,
+        audience: Audience,
+        layout: &Layout,
+    ) -> Result<Self, Failure> {
         let mut contexts = Contexts::load()?;
         let previous = contexts.current().map(str::to_owned);
+        let mut context = named.unwrap_or(CONTEXT_DEFAULT).to_owned();
+        let is_used = contexts.contains(&context) || contexts.current() == Some(&context);
+        if audience == Audience::Command && is_used && !is_of(&contexts, &context, layout)? {
+            if named.is_some() {
+                let message = format!("context `{context}` belongs to another cluster");
+                return Err(Failure::usage(message).with_help(format!(
+                    "leave out --context, or remove that context: quorate ctx rm {context}"
+                )));
+            }
+            context = format!("{CONTEXT_DEFAULT}-{}", std::process::id());
+        }
+
         let client = client(layout);
         let gateway = gateway(layout);
         let gateway = gateway.as_ref().map_or(&[][..], |gateway| gateway);
-        let replaced = contexts.put(context, &client, gateway)?;
+        let replaced = contexts.put(&context, &client, gateway)?;
+        if audience == Audience::User {
+            contexts.select(&context)?;
+        }
         contexts.save()?;
         Ok(Self {
-            context: context.to_owned(),
+            context,
+            audience,
             replaced,
             previous,
         })
     }
 
-    /// Removes the context of a temporary cluster and restores what it replaced. Does nothing if
-    /// the context belongs to another cluster now.
+    /// Removes the context and restores what it replaced, unless the user's cluster keeps its data.
+    /// Does nothing if the context belongs to another cluster now.
     pub(super) fn undo(self, layout: &Layout) -> Result<(), Failure> {
-        if !layout.is_temporary() {
+        if self.audience == Audience::User && !layout.is_temporary() {
             return Ok(());
         }
         let mut contexts = Contexts::load()?;
-        let ca_file = layout.admin().join("ca.pem").display().to_string();
-        let ours = contexts.contains(&self.context)
-            && contexts
-                .settings(&self.context)?
-                .contains(&("client.ca_file".to_owned(), ca_file));
-        if !ours {
+        if !is_of(&contexts, &self.context, layout)? {
             return Ok(());
         }
+
         let was_current = contexts.current() == Some(self.context.as_str());
         contexts.remove(&self.context)?;
         if let Some(replaced) = self.replaced {
@@ -58,6 +89,15 @@ impl ContextSelection {
         }
         contexts.save()
     }
+}
+
+/// Whether a context exists and has the CA of this cluster.
+fn is_of(contexts: &Contexts, context: &str, layout: &Layout) -> Result<bool, Failure> {
+    let ca_file = (
+        "client.ca_file".to_owned(),
+        show(layout.admin().join("ca.pem")),
+    );
+    Ok(contexts.contains(context) && contexts.settings(context)?.contains(&ca_file))
 }
 
 /// The client settings of the context.

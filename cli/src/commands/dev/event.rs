@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
-use std::{env, fmt, fs};
+use std::{env, fmt};
 
 use quorate_protocol::internal::millis;
 use serde::Serialize;
@@ -163,8 +163,8 @@ impl GatewayAccess {
             return Ok(Self::default());
         };
         let file = layout.token_file();
-        let token =
-            fs::read_to_string(&file).map_err(|error| Failure::file("read", &file, &error))?;
+        let token = quorate_pem::read_text_file(&file)
+            .map_err(|error| Failure::file("read", &file, &error))?;
         let url = format!("https://{address}");
         let link = gateway::login_link(&url, &layout.login_dir(), local::ADMIN, LINK_TIME)?;
         Ok(Self {
@@ -241,7 +241,12 @@ impl<'a> EventPrinter<'a> {
                 .unwrap_or_default();
             self.print(&format!("  {name}  {address}  process {pid}{zone}"))?;
         }
-        self.print(&format!("  context   {context}, selected"))?;
+        let scope = if self.to_stderr {
+            "only for the command"
+        } else {
+            "selected"
+        };
+        self.print(&format!("  context   {context}, {scope}"))?;
         self.print(&format!("  data      {}, {kept}", layout.root().display()))?;
         if let Some(link) = &access.dashboard {
             self.print(&format!("  dashboard {link}"))?;

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::client::contexts;
-use crate::commands::dev::context_selection::ContextSelection;
+use crate::commands::dev::context_selection::{Audience, ContextSelection};
 use crate::commands::dev::event::{DevEvent, EventPrinter};
 use crate::commands::dev::leaders::LeaderWatcher;
 use crate::commands::dev::supervisor::{Supervisor, SupervisorEvent};
@@ -26,12 +26,11 @@ use crate::process::clock::Instant;
 use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
 
-const CONTEXT_DEFAULT: &str = "dev";
-
 /// Arguments of `dev`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Create and select a context of this name [default: dev]
+    /// Create a context of this name, and select it unless there is a CMD [default: dev; with a
+    /// CMD, another name if that one is taken]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// Number of brokers, from 1 to 9 [default: 3, or as many as --data has]
@@ -68,20 +67,19 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         .context
         .clone()
         .or_else(|| invocation.target.context.clone());
-    let context = named.unwrap_or_else(|| CONTEXT_DEFAULT.to_owned());
-    contexts::check_name(&context)?;
+    named.as_deref().map_or(Ok(()), contexts::check_name)?;
     let sets_zone = |(name, _): &(String, String)| name == "node.zone";
     if arguments.zones.is_some_and(|zones| zones > 0) && invocation.overrides.iter().any(sets_zone)
     {
         let failure = Failure::usage("--set node.zone would put all brokers into one zone");
         return Err(failure.with_help("use either --zones or --set node.zone"));
     }
-    runtime::run(develop(&arguments, &context, start, invocation))
+    runtime::run(develop(&arguments, named.as_deref(), start, invocation))
 }
 
 async fn develop(
     arguments: &Arguments,
-    context: &str,
+    context: Option<&str>,
     start: Instant,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
@@ -113,13 +111,14 @@ async fn develop(
 /// The running cluster, without its brokers.
 struct DevCluster<'a> {
     arguments: &'a Arguments,
-    context: &'a str,
+    /// The name that the user has given the context.
+    context: Option<&'a str>,
     layout: &'a Layout,
     events: EventPrinter<'a>,
 }
 
 impl DevCluster<'_> {
-    /// Starts the brokers and selects their context; undoes both at the end.
+    /// Starts the brokers and writes their context; undoes both at the end.
     async fn develop(
         &self,
         mut brokers: Vec<BrokerProcess>,
@@ -130,15 +129,20 @@ impl DevCluster<'_> {
             started = local::start(&mut brokers) => started?,
             () = stop.requested() => return Ok(Exit::Done),
         }
-        let selection = ContextSelection::make(self.context, self.layout);
+        let audience = if self.arguments.command.is_empty() {
+            Audience::User
+        } else {
+            Audience::Command
+        };
+        let selection = ContextSelection::make(self.context, audience, self.layout);
         let printed = match &selection {
-            Ok(_) => self.announce(&brokers, start),
+            Ok(selection) => self.announce(&selection.context, &brokers, start),
             Err(_) => Ok(()),
         };
         let mut supervisor = Supervisor::start(brokers, self.arguments.respawn);
         let result = match (printed, selection) {
             (Ok(()), Ok(selection)) => {
-                let result = self.run(&mut supervisor, stop).await;
+                let result = self.run(&selection.context, &mut supervisor, stop).await;
                 let undone = selection.undo(self.layout);
                 result.and_then(|exit| undone.map(|()| exit))
             }
@@ -149,14 +153,24 @@ impl DevCluster<'_> {
         result.and_then(|exit| stopped.map(|()| exit))
     }
 
-    fn announce(&self, brokers: &[BrokerProcess], start: Instant) -> Result<(), Failure> {
+    fn announce(
+        &self,
+        context: &str,
+        brokers: &[BrokerProcess],
+        start: Instant,
+    ) -> Result<(), Failure> {
         let took = clock::since(start);
-        self.events.ready(self.context, self.layout, brokers, took)
+        self.events.ready(context, self.layout, brokers, took)
     }
 
     /// Runs until a signal arrives, the command exits or standard output is closed.
-    async fn run(&self, supervisor: &mut Supervisor, stop: &mut Stop) -> Result<Exit, Failure> {
-        let variables = context_selection::variables(self.context, self.layout);
+    async fn run(
+        &self,
+        context: &str,
+        supervisor: &mut Supervisor,
+        stop: &mut Stop,
+    ) -> Result<Exit, Failure> {
+        let variables = context_selection::variables(context, self.layout);
         let mut workload = Workload::start(&self.arguments.command, &variables)?;
         let ended = tokio::select! {
             status = workload.ended() => Some(status),
