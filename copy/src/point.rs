@@ -5,10 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::copy::GroupDefinition;
-use quorate_protocol::{GroupPosition, Offset, RecordBatch, Term, TopicId, TopicSettings};
+use quorate_protocol::{
+    GroupOwner, GroupPosition, Offset, PauseTimes, RecordBatch, Term, TopicId, TopicSettings,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+
+/// A pause is copied as its remaining time, so the end of the copy is later by that of a request.
+const PAUSE_END_TOLERANCE_US: u64 = 5_000_000;
 
 /// Everything that a restore needs beside the data files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,6 +180,16 @@ pub struct GroupPoint {
     /// The principals that created the group, set `release`, and set `dead_letter`; empty if
     /// unknown.
     pub authors: [String; 3],
+    /// `None` unless the group is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseTimes>,
+    /// To whom the group belongs.
+    #[serde(default, skip_serializing_if = "is_shared")]
+    pub owner: GroupOwner,
+}
+
+fn is_shared(owner: &GroupOwner) -> bool {
+    *owner == GroupOwner::Shared
 }
 
 /// What clients may do.
@@ -282,6 +297,8 @@ impl From<GroupDefinition> for GroupPoint {
             created_us: group.created_us,
             settings: group.settings,
             authors: group.authors,
+            pause: group.pause,
+            owner: group.owner,
         }
     }
 }
@@ -299,6 +316,20 @@ impl GroupPoint {
         let is_same = |name: &str| self.settings.get(name) == other.settings.get(name);
         let is_later = self.starts_at_creation() && self.created_us > other.created_us;
         is_same("order") && is_same("from") && !is_later
+    }
+
+    /// Whether both groups run, or are paused until the same time.
+    pub(crate) fn pauses_like(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|group| group.pause.map(|pause| pause.until_us));
+        match (own, other) {
+            (Some(Some(own)), Some(Some(other))) => own.abs_diff(other) <= PAUSE_END_TOLERANCE_US,
+            _ => own == other,
+        }
+    }
+
+    /// Whether this group is a copy of `original`, and has not got its owner.
+    pub(crate) fn lacks_owner_of(&self, original: &Self) -> bool {
+        self.is_same_group(original) && !is_shared(&original.owner) && self.owner != original.owner
     }
 
     /// Whether the time of its creation decides where the group begins without a position.

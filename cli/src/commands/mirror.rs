@@ -123,7 +123,6 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             let mirror = mirror
                 .with_contexts(&arguments.from, &arguments.to)
                 .with_adoption(arguments.adopt);
-            output.note_pauses_are_not_copied();
             rounds(mirror, arguments, &progress, output).await
         };
         let result = tokio::select! {

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate::{Message, Start};
+use quorate_certs::Role;
+use quorate_protocol::{GroupOwner, Text};
 use quorate_tests::eventually;
 
+use crate::estate::{Cluster, Estate};
 use crate::site::{Site, size};
 
 fn number(value: &[u8]) -> u64 {
@@ -183,4 +186,82 @@ async fn renamed_topic_adds_no_lag_if_groups_are_skipped() {
     let with_groups = site.run(&format!("{restore} --as again")).await;
     with_groups.says(0, "raises alerts: billing");
     assert_eq!(lag().await, 4);
+}
+
+/// A cluster in which `client/billing` has the paused group `held`, and `timed` pauses for an hour.
+async fn cluster_with_pauses(estate: &Estate) -> Cluster {
+    let cluster = estate.cluster().await;
+    let billing = estate.issue(Role::Client, "billing");
+    estate.add_context("billing", &cluster, &billing).await;
+    let setup = [
+        "topic create jobs",
+        "pub jobs a",
+        "acl allow client/billing consume jobs",
+    ];
+    estate.must(&cluster, &setup).await;
+
+    let joined = estate
+        .run("--context billing sub jobs --group held --count 1")
+        .await;
+    joined.says(0, "a");
+    let pauses = [
+        "group create timed --topic jobs",
+        "group pause held",
+        "group pause timed --for 1h",
+    ];
+    estate.must(&cluster, &pauses).await;
+    cluster
+}
+
+/// Checks that a copy of [`cluster_with_pauses`] has its pauses and its owner.
+async fn assert_paused_and_owned(copy: &Cluster) {
+    let groups = copy.client.copies().groups().await.unwrap();
+    let [held, timed] = groups.as_slice() else {
+        panic!("{groups:?}");
+    };
+
+    assert_eq!(held.pause.unwrap().until_us, None);
+    assert!(timed.pause.unwrap().until_us.is_some());
+    assert_eq!(
+        held.owner,
+        GroupOwner::Application(Text::clipped("client/billing"))
+    );
+    assert_eq!(timed.owner, GroupOwner::Unclaimed);
+}
+
+async fn is_paused(cluster: &Cluster, group: &str) -> bool {
+    let described = cluster.client.admin().group(group).await.unwrap();
+    described.paused.is_some()
+}
+
+#[quorate_tests::test]
+async fn restored_group_keeps_its_pause_and_owner() {
+    let estate = Estate::new();
+    let prod = cluster_with_pauses(&estate).await;
+    let target = estate.cluster().await;
+    estate.must(&prod, &["backup create b"]).await;
+
+    estate.must(&target, &["backup restore b"]).await;
+    assert_paused_and_owned(&target).await;
+
+    // The restore of a topic beside its original must not stop a group that runs again.
+    let beside = "backup restore b --topics jobs --as again";
+    estate.must(&prod, &["group resume held", beside]).await;
+    assert!(!is_paused(&prod, "held").await);
+}
+
+#[quorate_tests::test]
+async fn standby_follows_the_pause_and_owner() {
+    let estate = Estate::new();
+    let prod = cluster_with_pauses(&estate).await;
+    let standby = estate.cluster().await;
+    let mirror = format!("mirror --from {} --to {} --once", prod.name, standby.name);
+
+    estate.run(&mirror).await.says(0, "");
+    assert_paused_and_owned(&standby).await;
+
+    estate.must(&prod, &["group resume held"]).await;
+    estate.run(&mirror).await.says(0, "");
+    assert!(!is_paused(&standby, "held").await);
+    assert!(is_paused(&standby, "timed").await);
 }

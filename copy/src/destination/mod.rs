@@ -4,6 +4,7 @@ mod topic;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use quorate::Client;
 use quorate::copy::{CopyMark, GroupDefinition, TopicDefinition};
@@ -200,11 +201,38 @@ impl TargetCluster {
                 created_us: group.created_us,
                 settings: group.settings.clone(),
                 authors: group.authors.clone(),
+                ..GroupDefinition::default()
             };
             self.client
                 .copies()
                 .restore_group(&definition, overwrite)
                 .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the group of this name the owner of `group`.
+    pub(crate) async fn copy_owner(&self, group: &GroupPoint) -> Result<()> {
+        let copies = self.client.copies();
+        Ok(copies
+            .restore_group_owner(&group.name, &group.owner)
+            .await?)
+    }
+
+    /// Pauses the group of this name for as long as `group` is paused, or resumes it.
+    pub(crate) async fn copy_pause(&self, group: &GroupPoint) -> Result<()> {
+        let admin = self.client.admin();
+        let Some(pause) = group.pause else {
+            return Ok(admin.resume_group(&group.name).await?);
+        };
+        let Some(until_us) = pause.until_us else {
+            return Ok(admin.pause_group(&group.name, None).await?);
+        };
+
+        let left_us = until_us.saturating_sub(admin.inventory().await?.now_us);
+        if left_us > 0 {
+            let left = Duration::from_millis(left_us.div_ceil(1_000));
+            admin.pause_group(&group.name, Some(left)).await?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
-use quorate_protocol::{BATCH_BYTES_MAX, Codec, GroupPosition, compress, decompress};
+use quorate_protocol::{BATCH_BYTES_MAX, Codec, GroupOwner, GroupPosition, compress, decompress};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -52,6 +52,8 @@ pub(super) fn split(point: &Point) -> Result<(Point, Vec<u8>)> {
     for group in &mut readable.groups {
         group.settings.clear();
         group.authors = Default::default();
+        group.pause = None;
+        group.owner = GroupOwner::Shared;
     }
     let text =
         serde_json::to_vec(&hidden).map_err(|error| Error::store("encode a point", error))?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{ErrorCode, GroupOwner};
 use tokio::sync::OnceCell;
 
 use crate::definitions;
@@ -24,7 +24,7 @@ pub(super) struct TargetGroups<'a> {
 enum Relation<'a> {
     /// It can take the positions as it is.
     Equal,
-    /// It is missing, or is a copy with other settings.
+    /// It is missing, or is a copy with other settings, another pause or another owner.
     Outdated,
     /// It is not, or not only, a copy, and differs; or it is no copy, and would get positions.
     Own(&'a GroupPoint),
@@ -100,14 +100,33 @@ impl<'a> TargetGroups<'a> {
                 ),
                 "to accept that, run one round with --once --adopt",
             )),
-            Relation::Own(own) if own.settings == group.settings => Ok(()),
+            Relation::Own(own) if own.settings == group.settings => self.follow(group).await,
             Relation::Outdated | Relation::Own(_) => {
                 self.route
                     .target
                     .create_groups(std::slice::from_ref(group), true)
-                    .await
+                    .await?;
+                self.follow(group).await
             }
         }
+    }
+
+    /// Writes the owner and the pause, if they differ. A group of the target's own keeps its owner.
+    async fn follow(&self, group: &GroupPoint) -> Result<()> {
+        let created = GroupPoint {
+            pause: None,
+            owner: GroupOwner::Shared,
+            ..group.clone()
+        };
+        let own = self.present.get(&group.name).unwrap_or(&created);
+
+        if !own.pauses_like(group) {
+            self.route.target.copy_pause(group).await?;
+        }
+        if own.lacks_owner_of(group) {
+            self.route.target.copy_owner(group).await?;
+        }
+        Ok(())
     }
 
     /// Whether the target may have groups that the mirror did not create.
@@ -117,6 +136,10 @@ impl<'a> TargetGroups<'a> {
 
     fn changes(&self, group: &GroupPoint, own: &GroupPoint, adds_positions: bool) -> String {
         let mut changes = differences(group, own);
+        if !own.pauses_like(group) {
+            let change = group.pause.map_or("the end of its pause", |_| "a pause");
+            changes.push(change.to_owned());
+        }
         if adds_positions && !own.is_same_group(group) {
             changes.push(format!(
                 "the positions of the group in {}, which later rounds move and remove",
@@ -133,8 +156,9 @@ impl<'a> TargetGroups<'a> {
         if adds_positions && !own.is_same_group(group) {
             return Ok(Relation::Own(own));
         }
-        let is_equal = own.settings == group.settings && own.starts_like(group);
-        if is_equal && own.authors == group.authors {
+        let is_equal =
+            own.settings == group.settings && own.starts_like(group) && own.pauses_like(group);
+        if is_equal && own.authors == group.authors && !own.lacks_owner_of(group) {
             return Ok(Relation::Equal);
         }
         if own.is_same_group(group) && !self.may_consume_own_topic(&own.name).await? {

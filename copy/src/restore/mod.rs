@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate_protocol::TopicId;
+use quorate_protocol::{GroupOwner, TopicId};
 
 use crate::destination::TargetCluster;
 use crate::error::Result;
@@ -58,19 +58,8 @@ impl RestorePlan {
         let needed: BTreeSet<_> = positions.map(|position| &position.group).collect();
         self.groups
             .retain(|group| self.is_whole || needed.contains(&group.name));
-        target.create_groups(&self.groups, false).await?;
-        let present = target.groups().await?;
-        for group in &self.groups {
-            if present
-                .get(&group.name)
-                .is_some_and(|own| !own.starts_like(group))
-            {
-                self.lacks.push(format!(
-                    "the cluster has another group {}, which may begin later in a partition where it has no position",
-                    group.name
-                ));
-            }
-        }
+        self.write_groups(target).await?;
+
         let open: Vec<_> = self
             .topics
             .iter_mut()
@@ -90,6 +79,42 @@ impl RestorePlan {
         self.lacks.extend(lacks.into_iter().flatten());
         self.mark_complete(target).await?;
         self.access.lift_denials(target, false).await
+    }
+
+    /// Each step can be repeated, and none changes a group that the target uses already.
+    async fn write_groups(&mut self, target: &TargetCluster) -> Result<()> {
+        target.create_groups(&self.groups, false).await?;
+        let present = target.groups().await?;
+        for group in &self.groups {
+            let Some(own) = present.get(&group.name) else {
+                continue;
+            };
+            if !own.starts_like(group) {
+                self.lacks.push(format!(
+                    "the cluster has another group {}, which may begin later in a partition where it has no position",
+                    group.name
+                ));
+            }
+            if own.owner == GroupOwner::Shared && own.lacks_owner_of(group) {
+                target.copy_owner(group).await?;
+            }
+        }
+
+        let paused = self.groups.iter().filter(|group| group.pause.is_some());
+        let paused: BTreeMap<_, _> = paused.map(|group| (&group.name, group)).collect();
+        if paused.is_empty() {
+            return Ok(());
+        }
+        // A group that consumes a topic of the target may have been resumed since the point.
+        for own in target.client().admin().partial_groups().await?.found {
+            if let Some(group) = paused.get(&own.name)
+                && own.topics.is_empty()
+                && own.paused.is_none()
+            {
+                target.copy_pause(group).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores up to when the written topics are complete. `quorate topic promote` asks before it

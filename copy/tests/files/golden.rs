@@ -25,6 +25,8 @@ pub(crate) fn with_every_field(mut point: Point) -> Point {
         created_us: 1,
         settings: [("order".to_owned(), "none".to_owned())].into(),
         authors: ["admin/ops", "", ""].map(str::to_owned),
+        pause: None,
+        owner: quorate_protocol::GroupOwner::Shared,
     });
     point.access = Some(AccessPoint {
         rules: vec![RulePoint {

@@ -8,8 +8,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
-    GroupSetting, ListCopies, ListDefinedGroups, ListedCopy, MarkCopies, Offset, PromoteCopy,
-    RestoreGroup, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings, rpc,
+    GroupOwner, GroupOwners, GroupPauses, GroupSetting, GroupStatuses, ListCopies,
+    ListDefinedGroups, ListGroups, ListedCopy, MarkCopies, Offset, PauseTimes, PromoteCopy,
+    RestoreGroup, RestoreGroupOwner, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings,
+    rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, malformed, valid};
@@ -87,6 +89,10 @@ pub struct GroupDefinition {
     /// The principals that have created the group, set `release`, and set `dead_letter`; empty if
     /// unknown. Their rights decide whether these settings take effect.
     pub authors: [String; 3],
+    /// `None` unless the group is paused now.
+    pub pause: Option<PauseTimes>,
+    /// To whom the group belongs.
+    pub owner: GroupOwner,
 }
 
 impl Copies {
@@ -249,21 +255,73 @@ impl Copies {
     /// # Errors
     /// No broker answers, or this client may not make backups.
     pub async fn groups(&self) -> Result<Vec<GroupDefinition>> {
+        let admin = Admin::new(&self.handle);
         let mut groups: Vec<GroupDefinition> = Vec::new();
+        let mut has_all_pauses = true;
         loop {
             let after = Text::clipped(groups.last().map_or("", |last| &last.name));
-            let question = ListDefinedGroups { after };
-            let page = self.ask(rpc::LIST_DEFINED_GROUPS, &question).await?;
-            groups.extend(page.groups.iter().map(GroupDefinition::from));
+            let answer = admin
+                .ask_with_fields(rpc::LIST_DEFINED_GROUPS, &ListDefinedGroups { after })
+                .await;
+            let (page, fields) = answer.map_err(|error| if_unknown(error, "copies of topics"))?;
+
+            let pauses: Option<GroupPauses> = fields.get().map_err(malformed)?;
+            has_all_pauses &= pauses.is_some();
+            let mut pauses = pauses.unwrap_or_default().pauses.into_iter();
+            let owners: Option<GroupOwners> = fields.get().map_err(malformed)?;
+            let mut owners = owners.unwrap_or_default().owners.into_iter();
+            groups.extend(page.groups.iter().map(|group| GroupDefinition {
+                pause: pauses.next().flatten(),
+                owner: owners.next().unwrap_or_default(),
+                ..group.into()
+            }));
             if !page.more {
-                return Ok(groups);
+                break;
+            }
+        }
+
+        if !has_all_pauses && !groups.is_empty() {
+            let mut pauses = self.listed_pauses().await?;
+            for group in &mut groups {
+                group.pause = group.pause.or(pauses.remove(&group.name));
+            }
+        }
+        Ok(groups)
+    }
+
+    /// The pauses by group, from the only list that has them before version 0.10. It omits the
+    /// groups that this client may not describe.
+    async fn listed_pauses(&self) -> Result<BTreeMap<String, PauseTimes>> {
+        let admin = Admin::new(&self.handle);
+        let mut pauses = BTreeMap::new();
+        let mut name = Text::default();
+        loop {
+            let question = ListGroups { name };
+            let answer = admin.ask_with_fields(rpc::LIST_GROUP_PAGE, &question).await;
+            let no_list = [
+                ErrorCode::UNSUPPORTED_VERSION,
+                ErrorCode::AUTHORIZATION_FAILED,
+            ];
+            let (page, fields) = match answer.map_err(|error| if_unknown(error, "pauses")) {
+                Err(error) if no_list.contains(&error.code()) => return Ok(pauses),
+                answer => answer?,
+            };
+
+            let statuses: GroupStatuses = fields.get().map_err(malformed)?.unwrap_or_default();
+            for (group, status) in page.groups.iter().zip(statuses.groups) {
+                pauses.extend(status.pause.map(|pause| (group.name.to_string(), pause)));
+            }
+            match page.groups.last() {
+                Some(last) => name = last.name.clone(),
+                None => return Ok(pauses),
             }
         }
     }
 
     /// Creates a consumer group with its settings, authors and time of creation. If the name
     /// exists, the group keeps its time and its `from`; it gets the other settings only with
-    /// `overwrite`. Returns whether anything has changed.
+    /// `overwrite`. Returns whether anything has changed. [`Self::restore_group_owner`] and
+    /// [`Admin::pause_group`] store the rest of the definition.
     ///
     /// If this future is dropped, the change may still be made.
     ///
@@ -295,6 +353,37 @@ impl Copies {
             .change(rpc::RESTORE_GROUP, &request, maybe_done)
             .await?;
         Ok(set.changed)
+    }
+
+    /// Gives a consumer group the owner that it has in another cluster.
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// There is no such group, or the cluster is below feature level 10.
+    pub async fn restore_group_owner(&self, name: &str, owner: &GroupOwner) -> Result<()> {
+        let request = RestoreGroupOwner {
+            name: group_name(name)?,
+            owner: owner.clone(),
+        };
+        let lost = LostAnswer {
+            maybe_done: format!("the owner of the group {name} may have been stored"),
+            check_with: "run the same command again".to_owned(),
+        };
+        let admin = Admin::new(&self.handle);
+        let answer = admin
+            .change(rpc::RESTORE_GROUP_OWNER, &request, Repeat::Allowed, &lost)
+            .await;
+        match answer.map_err(|error| if_unknown(error, "owners")) {
+            Err(error) if error.code() == ErrorCode::UNSUPPORTED_VERSION => {
+                let message = format!(
+                    "a broker before version 0.10 cannot store the owner of the group {name}"
+                );
+                Err(Error::new(error.code(), message)
+                    .with_help("upgrade the brokers, and run `quorate cluster finalize`"))
+            }
+            answer => answer.map(drop),
+        }
     }
 
     /// Stores a revocation of another cluster with its time, so that certificates which were issued
@@ -404,6 +493,8 @@ impl From<&DefinedGroup> for GroupDefinition {
             created_us: group.created_us,
             settings: group.settings.iter().map(texts).collect(),
             authors: authors.map(ToString::to_string),
+            pause: None,
+            owner: GroupOwner::Shared,
         }
     }
 }

@@ -52,7 +52,6 @@ pub(super) fn pause(arguments: &Arguments, invocation: &Invocation) -> Result<Ex
         output.note(format_args!(
             "Members finish the jobs that they hold. See which are left: quorate group jobs {name} --state running"
         ));
-        output.note_pauses_are_not_copied();
         Ok(Exit::Done)
     }))
 }

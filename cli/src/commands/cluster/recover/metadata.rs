@@ -55,7 +55,12 @@ fn named(topic: &Topic) -> (TopicPoint, Vec<LogName>) {
 pub(super) fn groups(topology: &Topology) -> Vec<GroupPoint> {
     let groups = topology.consumer_groups();
     groups
-        .map(|group| GroupDefinition::from(&group_definition(group)).into())
+        .map(|group| GroupDefinition {
+            pause: topology.pause_times(group),
+            owner: group.owner.clone(),
+            ..GroupDefinition::from(&group_definition(group))
+        })
+        .map(GroupPoint::from)
         .collect()
 }
 
