@@ -302,7 +302,7 @@ async fn mirror_follows_changes_and_stops_at_promotion() {
     topic::publish(&pair.source, 0, 0..10, 0).await;
     mirror.complete_round().await;
     pair.all_ok(&[
-        "topic set orders --partitions 3 --retention-time 2d --ack leader --dedup-ids-max 500",
+        "topic set orders --partitions 3 --retention-time 2d --ack leader --dedup-ids-max 500 -y",
         "pub orders third --partition 2",
         "pub users Ada --key one",
         "topic delete-records orders --partition 0 --before offset:4",
@@ -539,7 +539,7 @@ async fn compacted_copy_stops_if_it_may_have_missed_deletions() {
     }
     pair.all_ok(&[
         "topic delete users --context standby",
-        "topic set users --retention-time 1d",
+        "topic set users --retention-time 1d --yes",
         ONCE,
     ])
     .await;
@@ -921,13 +921,11 @@ async fn revocations_reach_the_standby_during_a_long_round() {
             &["complete_until     never"],
         )
         .await;
+    let promote = "topic promote orders --context standby";
     operator
-        .expect(
-            "topic promote orders --context standby",
-            0,
-            &["orders was never complete"],
-        )
+        .expect(promote, 1, &["orders was never complete", "--yes"])
         .await;
+    operator.ok(&format!("{promote} --yes")).await;
 }
 
 #[quorate_tests::test]

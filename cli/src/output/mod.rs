@@ -17,6 +17,7 @@ use std::{fmt, io};
 
 use comfy_table::Table;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use quorate::ErrorCode;
 use serde::Serialize;
 use tokio::io::{Interest, Ready};
 use tokio::net::unix::pipe;
@@ -151,11 +152,6 @@ impl Output {
         }
     }
 
-    /// For the commands that pause a group, and those that copy groups or start to use the copies.
-    pub(crate) fn note_pauses_are_not_copied(&self) {
-        self.note("A paused group runs after a restore, and in a standby. Run `quorate group pause` there before its members connect");
-    }
-
     /// Prints the settings that a consumer inherits from its group. The client logs those that are
     /// ignored.
     pub(crate) fn note_inherited(&self, group: &quorate::Group) {
@@ -246,7 +242,7 @@ impl Output {
         }
     }
 
-    /// Asks for confirmation. Without a terminal the answer is yes.
+    /// Asks whether a command is to do what its name says. Without a terminal the answer is yes.
     pub(crate) fn confirm(&self, question: &str) -> Result<bool, Failure> {
         if !Self::can_ask() {
             return Ok(true);
@@ -286,8 +282,24 @@ impl Output {
         }
     }
 
-    /// Warns of the records that a change deletes. If there are any, asks unless the answer is
-    /// `decided`.
+    /// Asks like [`Self::confirm`], and fails at a no. If the change also `loses_data` that the
+    /// command does not name, the answer without a terminal is no.
+    pub(crate) fn confirm_change(&self, question: &str, loses_data: bool) -> Result<(), Failure> {
+        if loses_data && !Self::can_ask() {
+            let message = "nothing was changed, because this loss is not confirmed";
+            let failure = Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Failed, message);
+            return Err(failure.with_help("--yes confirms it"));
+        }
+
+        if self.confirm(question)? {
+            Ok(())
+        } else {
+            Err(Failure::silent(Exit::Failed))
+        }
+    }
+
+    /// Warns of the records that a change deletes. If there are any, they need a yes, unless the
+    /// answer is `decided`.
     pub(crate) fn confirm_effects(
         &self,
         effects: &[String],
@@ -295,11 +307,10 @@ impl Output {
         decided: bool,
     ) -> Result<(), Failure> {
         self.warn_of_deletions(effects);
-        if effects.is_empty() || decided || self.confirm(question)? {
-            Ok(())
-        } else {
-            Err(Failure::silent(Exit::Failed))
+        if effects.is_empty() || decided {
+            return Ok(());
         }
+        self.confirm_change(question, true)
     }
 
     /// Prints to standard error. If this fails, the error cannot be reported.

@@ -221,7 +221,7 @@ async fn damaged_file_stops_a_restore_and_leaves_it_read_only() {
     );
     short.await.unwrap();
     assert_same(&site.records("again").await, &site.records("orders").await);
-    site.run(&restore)
+    site.run(&format!("{restore} --yes"))
         .await
         .says(0, "older than its retention time");
     site.json(0, &format!("backup verify {dest} --max-age 1h"))

@@ -218,3 +218,24 @@ async fn source_on_an_older_disk_is_copied_anew() {
         prod.stop().await;
     }
 }
+
+#[quorate_tests::test]
+async fn retention_deletes_restored_records_only_after_a_yes() {
+    let estate = Estate::new();
+    let (prod, target) = (estate.cluster().await, estate.cluster().await);
+    let setup = ["topic create orders", "pub orders old", "backup create b"];
+    estate.must(&prod, &setup).await;
+    let brief = "topic set orders --retention-time 1ms --yes";
+    estate
+        .must(&target, &["backup restore b --read-only", brief])
+        .await;
+
+    let restored = estate.on(&target, "backup restore b").await;
+    restored.says(3, "--yes confirms that");
+    let promoted = estate.on(&target, "topic promote orders").await;
+    promoted.says(1, "--yes confirms it");
+    estate.on(&target, "read orders").await.says(0, "old");
+
+    let confirmed = estate.on(&target, "backup restore b --yes --json").await;
+    assert_eq!(confirmed.object(0)["read_only"], false);
+}

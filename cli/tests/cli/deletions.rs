@@ -1,7 +1,6 @@
-//! A change announces the records that it deletes, and their number is the one that is deleted.
+//! A change announces the records that it deletes and needs a yes, and their number is the one that is deleted.
 
 use quorate_tests::eventually_blocking;
-use serde_json::Value;
 
 use crate::process::{CommandOutput, Home, JsonProcess};
 use crate::topics::cluster;
@@ -10,6 +9,16 @@ fn run(home: &Home, line: &str) -> CommandOutput {
     let ran = home.run(&line.split(' ').collect::<Vec<_>>());
     assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
     ran
+}
+
+/// Runs a change that loses data as a side effect. Returns what the refusal has announced.
+fn confirm(home: &Home, line: &str) -> String {
+    let refused = home.run(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(refused.code, 1, "{line}: {refused:?}");
+    assert_says(&refused.stderr, "--yes confirms it");
+
+    run(home, &format!("{line} --yes"));
+    refused.stderr
 }
 
 fn fill(home: &Home, topic: &str, records: usize, bytes: usize) {
@@ -58,14 +67,12 @@ fn lower_retention_counts_the_newest_segment() {
         "{}",
         kept.stdout
     );
-    let bare = run(&home, "topic set aged --retention-time 59 --dry-run --json");
-    let warning: Value = serde_json::from_str(&bare.stderr).unwrap();
-    assert_eq!(
-        warning["warning"]["message"],
-        "--retention-time 59 means 59 seconds"
+    let brief = run(
+        &home,
+        "topic set aged --retention-time 59s --dry-run --json",
     );
     assert_says(
-        bare.objects()[0]["effects"][0].as_str().unwrap(),
+        brief.objects()[0]["effects"][0].as_str().unwrap(),
         "deletes 100 records",
     );
     let both = "topic set aged --set topic.retention_time_ms=1 --ack leader --dry-run";
@@ -81,9 +88,9 @@ fn lower_retention_counts_the_newest_segment() {
         [100, 100]
     );
     for change in ["aged --retention-time 1ms", "large --retention-bytes 10"] {
-        let said = run(&home, &format!("topic set {change}")).stdout;
+        let said = confirm(&home, &format!("topic set {change}"));
         assert_says(&said, "deletes 100 records");
-        assert!(said.ends_with(") now\n"), "{said}");
+        assert_says(&said, ") now\n");
     }
     assert_eq!(
         [deleted(&home, "aged"), deleted(&home, "large")],
@@ -156,7 +163,7 @@ fn change_of_a_group_counts_what_release_deletes() {
     ];
     for (change, topic, count) in changes {
         assert_says(
-            &run(&home, change).stderr,
+            &confirm(&home, change),
             &format!("deletes {count} records of topic {topic}"),
         );
     }

@@ -32,6 +32,7 @@ impl StuckQueue {
         for command in [
             "acl allow client/watch monitor",
             "acl allow client/oncall consume jobs",
+            "acl allow client/oncall consume --group mailer",
             "acl remove 1",
             "topic create jobs --partitions 1",
             "group create mailer order=none retry_backoff_ms=600000",
@@ -158,20 +159,21 @@ fn retry_and_done_change_only_the_named_job() {
 }
 
 #[quorate_tests::test]
-fn done_warns_of_the_records_that_release_deletes() {
+fn done_needs_a_yes_if_release_deletes_records() {
     let home = Home::new();
     let _queue = StuckQueue::start(&home);
     text(&home, "group set mailer release=true");
     // The running job keeps all later records.
     for offset in [3, 2, 1, 0] {
         let ran = home.run(&["group", "done", "mailer", &format!("jobs/0@{offset}")]);
-        assert_eq!(ran.code, 0, "{}", ran.stderr);
+        assert_eq!(ran.code, i32::from(offset == 0), "{}", ran.stderr);
         if offset == 0 {
             assert!(ran.stderr.contains("deletes up to 5 records"), "{ran:?}");
         } else {
             assert!(!ran.stderr.contains("deletes"), "{ran:?}");
         }
     }
+    text(&home, "group done mailer jobs/0@0 --yes");
 }
 
 #[quorate_tests::test]
@@ -199,11 +201,18 @@ fn previews_count_the_jobs_that_a_change_removes() {
 
     let file = "topic = [{ name = 'jobs', retention_time_ms = '30m' }]";
     std::fs::write(home.path("short.toml"), file).unwrap();
-    let refused = home.run(&words("apply short.toml"));
-    assert!(
-        refused.code == 1 && refused.stderr.contains(delayed),
-        "{refused:?}"
-    );
+    for (change, loss) in [
+        ("apply short.toml", delayed),
+        ("topic set jobs --retention-time 30m", delayed),
+        ("topic delete-records jobs --before latest", delayed),
+        ("group reset mailer --to latest", "forgets 1 parked"),
+    ] {
+        let refused = home.run(&words(change));
+        assert!(
+            refused.code == 1 && refused.stderr.contains(loss),
+            "{refused:?}"
+        );
+    }
 
     text(&home, "group done mailer jobs/0@3");
     assert!(removed("set jobs --retention-time 30m").is_empty());

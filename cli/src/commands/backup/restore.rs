@@ -28,6 +28,8 @@ use crate::process::runtime;
 
 /// How often a restore begins, if the newest point expires before it ends.
 const ATTEMPTS_MAX: u32 = 3;
+const NOT_PROMOTED: &str = "the topics were not promoted, because retention would delete restored \
+    records; --yes confirms that";
 
 /// Arguments of `backup restore`.
 #[derive(Debug, clap::Args)]
@@ -66,7 +68,7 @@ pub(crate) struct Arguments {
     /// Leave the topics read-only and without retention, until `quorate topic promote`
     #[arg(long)]
     read_only: bool,
-    /// Do not ask before retention deletes restored records
+    /// Let retention delete restored records that are too old, without asking
     #[arg(short, long)]
     yes: bool,
     /// Show what would be restored, and change nothing
@@ -258,7 +260,7 @@ async fn restore(
 
         if !read_only && !accepts_retention(&plan.expiring(&target).await?, arguments.yes, output)?
         {
-            plan.lacks.push("the topics were not promoted".to_owned());
+            plan.lacks.push(NOT_PROMOTED.to_owned());
             read_only = true;
         }
         if !read_only {
@@ -280,9 +282,6 @@ async fn restore(
         lacks: &plan.lacks,
     };
     warn_of_idle_groups(&restored, arguments, output);
-    if restored.topics.iter().any(|topic| !topic.groups.is_empty()) {
-        output.note_pauses_are_not_copied();
-    }
     if let Some(name) = &arguments.rename {
         output.remark(
             &format!("result ids include the topic's name, so the records of {name} get new ones, and a group that handles a record again stores its results twice"),
@@ -347,12 +346,12 @@ fn own_revoked_name(
 
 fn accepts_retention(expiring: &[String], yes: bool, output: &Output) -> Result<bool, Failure> {
     for topic in expiring {
-        let help = "to keep them, restore with --read-only, raise retention_time_ms with `quorate topic set`, then `quorate topic promote`";
+        let help = "to keep them, leave the topics read-only, raise the retention with `quorate topic set`, then run `quorate topic promote`";
         output.remark(topic, help);
     }
-    Ok(expiring.is_empty()
-        || yes
-        || output.confirm("promote the topics, so that retention deletes these records?")?)
+
+    let question = "promote the topics, so that retention deletes these records?";
+    Ok(expiring.is_empty() || yes || (Output::can_ask() && output.confirm(question)?))
 }
 
 impl<'a> RestoredTopic<'a> {

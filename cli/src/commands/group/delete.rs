@@ -89,11 +89,12 @@ async fn delete(
     output: &Output,
 ) -> Result<Exit, Failure> {
     let names = Vec::from_iter(names.iter().map(String::as_str));
-    output.warn_of_deletions(&admin.effects_of_group_deletions(&names).await);
-    let is_decided = arguments.yes || arguments.dry_run || names.is_empty();
-    if !is_decided && !output.confirm(question)? {
-        return Err(Failure::silent(Exit::Failed));
+    let deletions = admin.effects_of_group_deletions(&names).await;
+    output.warn_of_deletions(&deletions);
+    if !(arguments.yes || arguments.dry_run || names.is_empty()) {
+        output.confirm_change(question, !deletions.is_empty())?;
     }
+
     let deleted = !arguments.dry_run;
     let (mut done, mut refused) = (0, 0);
     for group in &names {

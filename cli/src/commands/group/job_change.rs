@@ -51,11 +51,13 @@ pub(super) fn finish(arguments: &DoneArguments, invocation: &Invocation) -> Resu
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();
-        output.warn_of_deletions(&admin.effects_of_finish(name, record).await);
-        let question = format!("mark {record} as done? Group {name} makes no further attempt");
-        if !arguments.yes && !output.confirm(&question)? {
-            return Err(Failure::silent(Exit::Failed));
+        let deletions = admin.effects_of_finish(name, record).await;
+        output.warn_of_deletions(&deletions);
+        if !arguments.yes {
+            let question = format!("mark {record} as done? Group {name} makes no further attempt");
+            output.confirm_change(&question, !deletions.is_empty())?;
         }
+
         let was = admin.finish_job(name, record).await?;
         let change = JobChangeView::finished(name, record, was);
         print(&change, "is marked as done", output)

@@ -80,8 +80,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             return print(&preview, output);
         }
         let is_harmless = preview.warnings.is_empty() && deletions.is_empty();
-        if !is_harmless && !arguments.yes && !output.confirm(&format!("reset group {name}?"))? {
-            return Err(Failure::silent(Exit::Failed));
+        if !is_harmless && !arguments.yes {
+            let loses_data = !deletions.is_empty() || may_forget_jobs(&preview);
+            output.confirm_change(&format!("reset group {name}?"), loses_data)?;
         }
         let result = GroupMoveView::new(name, true, &reset.await?);
         if result.warnings != preview.warnings {
@@ -113,6 +114,12 @@ pub(super) fn replay(
         };
         print(&GroupMoveView::new(name, !options.dry_run, &moved), output)
     }))
+}
+
+/// A reset is meant to skip messages. It also gives up the parked and delayed ones among them.
+fn may_forget_jobs(view: &GroupMoveView) -> bool {
+    view.counts
+        .is_none_or(|counts| counts.forgotten_parked > 0 || counts.forgotten_delayed > 0)
 }
 
 /// Warns if work is given up.

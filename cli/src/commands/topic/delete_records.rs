@@ -47,8 +47,8 @@ async fn ask_and_delete(
         output.warn_of_deletions(&effects);
         let count = count(&planned);
         let question = format!("delete {count} records of topic {name}?");
-        if count > 0 && !output.confirm(&question)? {
-            return Err(Failure::silent(Exit::Failed));
+        if count > 0 {
+            output.confirm_change(&question, !effects.is_empty())?;
         }
     }
 

@@ -80,10 +80,8 @@ async fn promote(
     }
     let read_only: Vec<_> = copies.iter().filter(|copy| copy.read_only).collect();
     let question = warn(client, &read_only, &listed, output).await;
-    if let Some(question) = question.filter(|_| !options.yes && !options.dry_run)
-        && !output.confirm(question)?
-    {
-        return Err(Failure::silent(Exit::Failed));
+    if let Some(question) = question.filter(|_| !options.yes && !options.dry_run) {
+        output.confirm_change(question, true)?;
     }
     let promotions = stream::iter(&copies)
         .map(|copy| async move { (copy, ends(client, copy, options.dry_run).await) });

@@ -34,13 +34,13 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "BYTES")]
     retention_bytes: Option<String>,
     /// Delete records after this time, such as 7d; 0 = never
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::lifetime_or_zero)]
     retention_time: Option<Duration>,
     /// Default ack level of producers that are opened afterwards: quorum, leader or none
     #[arg(long, value_name = "LEVEL")]
     ack: Option<String>,
     /// How long message ids are remembered to detect duplicates, such as 24h
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::lifetime_or_zero)]
     dedup_window: Option<Duration>,
     /// A cap on the message ids that a partition remembers, or none
     #[arg(long, value_name = "COUNT")]
@@ -113,22 +113,27 @@ async fn set(
         return show(&altered, changes, "would change", output);
     }
 
-    let mut lost_jobs = Vec::new();
     if !options.yes {
-        let planned = alter(name, changes, true, settings).await?;
-        let lines = details(&planned, changes).join("\n");
-        let question = format!("{lines}\nChange topic {name}?");
-        if !planned.effects.is_empty() && !output.confirm(&question)? {
-            return Err(Failure::silent(Exit::Failed));
+        let mut planned = alter(name, changes, true, settings).await?;
+        if !planned.effects.is_empty() {
+            let effects = planned.effects.extract_if(.., |effect| is_loss(effect));
+            let losses: Vec<_> = effects.collect();
+            output.warn_of_deletions(&losses);
+
+            let lines = details(&planned, changes).join("\n");
+            let question = format!("{lines}\nChange topic {name}?");
+            output.confirm_change(&question, !losses.is_empty())?;
         }
-        // Only a dry run counts jobs, and a script has not seen the question.
-        lost_jobs = planned.effects;
-        lost_jobs.retain(|effect| effect.starts_with("removes "));
     }
 
-    let mut altered = alter(name, changes, false, settings).await?;
-    altered.effects.extend(lost_jobs);
+    let altered = alter(name, changes, false, settings).await?;
     show(&altered, changes, "changed", output)
+}
+
+/// Whether an effect is the loss of records, jobs or message ids.
+fn is_loss(effect: &str) -> bool {
+    let verb = effect.split(' ').next();
+    matches!(verb, Some("deletes" | "removes" | "forgets"))
 }
 
 async fn alter(
