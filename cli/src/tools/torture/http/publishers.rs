@@ -146,7 +146,8 @@ impl GatewayPublisher {
                 Ok(receipt)
             }
             PublishRoute::Ingest => {
-                let path = format!("/v1/topics/{topic}/ingest?key={key}");
+                // Gateways of different versions differ in the default scope.
+                let path = format!("/v1/topics/{topic}/ingest?key={key}&id_scope=topic");
                 let request = GatewayRequest::post(path, "text/plain", value.to_owned());
                 let request = request.header("idempotency-key", key);
                 let IngestedFields { duplicates } = self.client.attempt(&request).await?;
