@@ -20,6 +20,9 @@ use crate::metadata::{ClusterOrigin, FirstStart};
 /// The names of the state logs: that of the metadata group, and that of the partitions.
 pub(super) const STATE_LOGS: [&str; 2] = ["metadata", "partitions"];
 
+/// The entries of a data directory with records, metadata, or the names and addresses of brokers.
+const PRIVATE_ENTRIES: [&str; 5] = ["g", "state", "founding", "storage.json", "peers.json"];
+
 /// What to do with the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitMode {
@@ -81,6 +84,23 @@ pub(crate) fn open_data(
         check_never_member(config, environment)?;
     }
     Ok((create_data(config, environment)?, true))
+}
+
+/// Closes the data directory to the other users of the host. The root of a mounted volume may
+/// belong to another user, and an entry may be a link to another volume, so the entries are closed
+/// too.
+pub(super) fn close_to_others(storage: &dyn Storage, root: &Path) {
+    let is_root_closed = storage.close_to_others(root).is_ok();
+
+    for path in PRIVATE_ENTRIES.map(|name| root.join(name)) {
+        if let Err(error) = storage.close_to_others(&path)
+            && error.kind() != io::ErrorKind::NotFound
+            && !is_root_closed
+        {
+            let path = path.display();
+            tracing::warn!(%path, %error, "cannot close the data directory to other users");
+        }
+    }
 }
 
 /// Whether no Raft group was completely created. An interrupted first start may then be repeated.

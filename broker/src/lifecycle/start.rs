@@ -27,7 +27,9 @@ use crate::consumer_groups::{ConsumerGroups, GroupParts};
 use crate::environment::Environment;
 use crate::lifecycle::broker::Broker;
 use crate::lifecycle::crash_loop::{Crashes, RunningFile};
-use crate::lifecycle::data_dir::{InitMode, STATE_LOGS, StartingPoint, open_data, starting_point};
+use crate::lifecycle::data_dir::{
+    InitMode, STATE_LOGS, StartingPoint, close_to_others, open_data, starting_point,
+};
 use crate::lifecycle::error::StartError;
 use crate::lifecycle::membership_file::MembershipFile;
 use crate::lifecycle::quic_threads;
@@ -92,6 +94,7 @@ async fn start(
     environment.storage = disk.volume();
 
     let (data, fresh) = open_data(&config, mode, &environment)?;
+    close_to_others(&*device, data.root());
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
     let peer = bind(PEERS, config.listeners.peer, &environment)?;
     let starting_point = starting_point(&config, mode, fresh, &environment)?;

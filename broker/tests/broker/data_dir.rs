@@ -2,11 +2,13 @@
 //! broker: the table in `storage/FORMAT.md`, row by row.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_broker::InitMode;
 use quorate_protocol::{Credit, Kind, SlowPolicy, Start, StreamType, SubscribeParams, TopicId};
+use quorate_tests::SingleBroker;
 
 use crate::client::Client;
 use crate::world::{Site, runtime};
@@ -334,4 +336,67 @@ fn storage_document_has_the_effect_of_each_file() {
     for line in [heading].into_iter().chain(rows) {
         assert!(document.contains(&line), "storage/FORMAT.md lacks:\n{line}");
     }
+}
+
+/// The permissions of a file, with the bits for a shared directory and an inherited group.
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o7777
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+}
+
+fn open_to_others(path: &Path) -> Vec<PathBuf> {
+    let mut open = Vec::from_iter((mode(path) & 0o007 != 0).then(|| path.to_owned()));
+    if path.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            open.extend(open_to_others(&entry.unwrap().path()));
+        }
+    }
+    open
+}
+
+/// Starts and stops the broker, and returns its data directory.
+fn run_once(broker: &SingleBroker) -> PathBuf {
+    runtime().block_on(async {
+        let running = broker.start().await;
+        running.shut_down(Duration::from_secs(10)).await.unwrap();
+    });
+    broker.wait_for_files();
+    broker.config().node.data_dir
+}
+
+#[test]
+fn new_data_directory_is_closed_to_other_users() {
+    let broker = SingleBroker::of_cluster("test");
+
+    let root = run_once(&broker);
+
+    assert_eq!(open_to_others(&root), [] as [PathBuf; 0]);
+}
+
+#[test]
+fn start_closes_an_existing_directory_and_keeps_its_group() {
+    let broker = SingleBroker::of_cluster("test");
+    let root = run_once(&broker);
+    set_mode(&root, 0o2775);
+
+    run_once(&broker);
+
+    assert_eq!(mode(&root), 0o2770);
+}
+
+#[test]
+fn start_closes_only_its_own_entries_of_a_shared_directory() {
+    let broker = SingleBroker::of_cluster("test");
+    let root = run_once(&broker);
+    let own = ["g", "state"].map(|name| root.join(name));
+    set_mode(&root, 0o1777);
+    own.iter().for_each(|entry| set_mode(entry, 0o775));
+
+    run_once(&broker);
+
+    assert_eq!(mode(&root), 0o1777);
+    assert_eq!(own.map(|entry| mode(&entry)), [0o770; 2]);
 }

@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -28,6 +28,13 @@ const READ_THREADS_MAX: usize = 4;
 const BACKGROUND_THREADS_MAX: usize = 1;
 /// Slices that one system call accepts (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
+/// New files and directories are closed to other users. The umask decides about their group.
+const FILE_MODE: u32 = 0o660;
+const DIR_MODE: u32 = 0o770;
+/// The permissions of users that are neither the owner nor in the group.
+const OTHERS: u32 = 0o007;
+/// Marks a directory that all users share, such as `/tmp`.
+const STICKY: u32 = 0o1000;
 /// Above every default threshold, and below the highest that can be set, so that a test can still
 /// raise the alarm.
 const FIXED_SPACE: Space = Space {
@@ -106,6 +113,7 @@ fn locked(file: fs::File) -> io::Result<Box<dyn Send + Sync>> {
 impl Storage for DiskStorage {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
+        options.mode(FILE_MODE);
         match access {
             Access::Read => options.read(true),
             Access::Write => options.read(true).write(true),
@@ -128,7 +136,19 @@ impl Storage for DiskStorage {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir(path)
+        fs::DirBuilder::new().mode(DIR_MODE).create(path)
+    }
+
+    fn close_to_others(&self, path: &Path) -> io::Result<()> {
+        let mode = fs::metadata(path)?.mode();
+        if mode & OTHERS == 0 {
+            return Ok(());
+        }
+        if mode & STICKY != 0 {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -178,6 +198,7 @@ impl Storage for DiskStorage {
         let file = fs::OpenOptions::new()
             .create(true)
             .truncate(false)
+            .mode(FILE_MODE)
             .write(true)
             .open(path)?;
         locked(file)

@@ -127,6 +127,15 @@ pub trait Storage: Debug + Send + Sync {
     /// The underlying I/O error; `AlreadyExists` if the name exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
+    /// Removes the permissions that a file or directory gives to users other than its owner and its
+    /// group. Does nothing on a volume without permissions.
+    ///
+    /// # Errors
+    /// `PermissionDenied` if it belongs to another user, or is a directory that all users share.
+    fn close_to_others(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Lists a directory, sorted by name.
     ///
     /// # Errors
