@@ -3,11 +3,12 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use quorate_tests::eventually;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::machines::BrokerMachine;
-use crate::process::{Home, read};
+use crate::process::{Home, JsonProcess, binary, read};
 
 const FILES: [&str; 6] = [
     "health.json",
@@ -177,6 +178,51 @@ async fn plant_secrets(machine: &BrokerMachine) -> Vec<String> {
         secrets.extend(pem.lines().skip(1).take(2).map(str::to_owned));
     }
     secrets
+}
+
+#[quorate_tests::test]
+async fn bundle_has_no_reasons_of_failed_records() {
+    let machine = BrokerMachine::create("");
+    let home = &machine.home;
+    home.json(&["topic", "create", "payments"]);
+    home.json(&["topic", "create", "failed"]);
+    home.json(&["pub", "payments", "10 EUR"]);
+
+    let settings = [
+        ("parking", "group.order=partition"),
+        ("copying", "group.dead_letter=failed"),
+    ];
+    let mut workers = settings.map(|(group, setting)| {
+        let mut work = home.program(binary());
+        work.args([
+            "work", "payments", "--group", group, "--json", "--set", setting,
+        ]);
+        work.args([
+            "--set",
+            "group.retry_attempts_max=1",
+            "--",
+            "sh",
+            "-c",
+            "exit 77",
+        ]);
+        JsonProcess::start(&mut work)
+    });
+    let [reason, _] = workers
+        .each_mut()
+        .map(|worker| text(&worker.next()["reason"]));
+    eventually("both failures are logged", async || {
+        let log = read(&home.path("log"));
+        (log.contains("record parked") && log.contains("became dead letters")).then_some(())
+    })
+    .await;
+
+    let file = text(&home.json(&["debug", "bundle"])["file"]);
+    assert!(!extract(home, &file, "").contains(&reason));
+    assert!(
+        home.run(&["group", "parked", "parking"])
+            .stdout
+            .contains(&reason)
+    );
 }
 
 #[quorate_tests::test]

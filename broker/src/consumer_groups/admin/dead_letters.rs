@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::internal::abridged;
 use quorate_protocol::{DEAD_LETTER_HEADERS, Offset, RecordBatch, Start, Text, TopicName, records};
 
 use crate::consumer_groups::log::lag::range;
@@ -15,11 +14,10 @@ use crate::partition::{Partition, PartitionReadError};
 
 /// How many bytes of records are read at once, between which other tasks run.
 const READ_BYTES: usize = 256 << 10;
-/// How much of a reason is logged.
-const REASON_BYTES_MAX: usize = 200;
 
-/// By group: the number of new dead letters, and the address and the reason of the first one.
-type NewLetters = BTreeMap<String, (u64, Text<200>, String)>;
+/// By group: the number of new dead letters, and the address of the first one. Its reason is not
+/// logged, because it may quote the record.
+type NewLetters = BTreeMap<String, (u64, Text<200>)>;
 
 impl ConsumerGroups {
     /// Logs at most one line per group and interval. Never returns.
@@ -42,10 +40,9 @@ impl ConsumerGroups {
                 }
                 positions.insert(key, position);
             }
-            for (group, (records, first, reason)) in new {
+            for (group, (records, first)) in new {
                 let first = first.as_str();
-                let reason = reason.as_str();
-                tracing::warn!(group, records, first, reason, "records became dead letters");
+                tracing::warn!(group, records, first, "records became dead letters");
             }
         }
     }
@@ -116,7 +113,7 @@ impl ConsumerGroups {
                 let (_, value) = record.headers().find(|(name, _)| *name == wanted)?;
                 std::str::from_utf8(value?).ok()
             });
-            if let [Some(address), Some(group), _, Some(reason)] = texts
+            if let [Some(address), Some(group), _, Some(_)] = texts
                 && let Some(group) = topology.consumer_group(group)
                 && group.settings.dead_letter.as_str() == partition.spec().name.as_str()
                 && let Some((topic, _)) = address.rsplit_once('/')
@@ -125,14 +122,8 @@ impl ConsumerGroups {
             {
                 let failures = parts.metrics.group_failures(&group.name, topic);
                 failures.dead_letters.increment();
-                let first = || {
-                    (
-                        0,
-                        Text::clipped(address),
-                        abridged(reason, REASON_BYTES_MAX),
-                    )
-                };
-                let (count, ..) = new.entry(group.name.clone()).or_insert_with(first);
+                let first = || (0, Text::clipped(address));
+                let (count, _) = new.entry(group.name.clone()).or_insert_with(first);
                 *count += 1;
             }
         }

@@ -76,14 +76,14 @@ impl Dispatcher {
                     offset,
                     attempts,
                     parked: true,
-                    reason,
                     ..
                 } => {
+                    // The reason is not logged, because it may quote the record.
                     if let Some(suppressed) = self.parked_lines.sample(self.now()) {
                         let group = &self.group.name;
                         let partition = spec.label();
                         let suppressed = (suppressed > 0).then_some(suppressed);
-                        tracing::warn!(group, partition, %offset, attempts, reason, suppressed, "record parked");
+                        tracing::warn!(group, partition, %offset, attempts, suppressed, "record parked");
                     }
                 }
                 CursorChange::Fail { .. }
