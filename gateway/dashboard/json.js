@@ -3,8 +3,10 @@ import { html } from "./html.js";
 
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 const SIZE_MAX = 256 * 1024;
+/** The spaces of all lines together, which grow with the square of the depth. */
+const INDENTATION_MAX = 2 * SIZE_MAX;
 
-/** The indented text, or null if the text is not a JSON object or array. */
+/** The indented text, or null if the text is not a JSON object or array, or is too large. */
 export function formatJson(text) {
   if (text.length > SIZE_MAX || !/^\s*[{[]/.test(text)) return null;
   try {
@@ -18,8 +20,14 @@ export function formatJson(text) {
 function write(tokens) {
   const parts = [];
   let depth = 0;
-  const line = () => parts.push(`\n${"  ".repeat(depth)}`);
-  tokens.forEach((token, i) => {
+  let indentation = 0;
+  const line = () => {
+    indentation += 2 * depth;
+    parts.push(`\n${"  ".repeat(depth)}`);
+  };
+  for (const [i, token] of tokens.entries()) {
+    if (indentation > INDENTATION_MAX) return null;
+
     const next = tokens[i + 1];
     if (token === "{" || token === "[") {
       parts.push(token);
@@ -37,6 +45,6 @@ function write(tokens) {
     } else {
       parts.push(next === ":" ? html`<span class="name">${token}</span>` : token);
     }
-  });
+  }
   return parts;
 }

@@ -72,6 +72,13 @@ fn dashboard_shows_new_messages_and_a_dead_broker() {
     // Formatted JSON with all digits of the number.
     browser.see(".details pre", "\"order\": 9007199254740993\n");
 
+    let nested = format!("{}\"order\"{}", "[".repeat(2_000), "]".repeat(2_000));
+    assert_eq!(home.run(&["pub", "orders", &nested]).code, 0);
+    browser.click(".search-form button", "Search");
+    browser.click(".records .line", "[[");
+    // Its indentation would have millions of characters.
+    browser.see(".details pre", &nested);
+
     browser.click("nav a", "Brokers");
     browser.see("table.leaders", "orders");
     browser.see(".standing", "The brokers have no zones");
