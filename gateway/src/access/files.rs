@@ -2,14 +2,12 @@
 
 use std::fs::{DirBuilder, File, Metadata, Permissions};
 use std::io;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::{
     DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown,
 };
 use std::path::Path;
 
-/// A larger file cannot be a token file, a key set or a login link.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const ROOT: u32 = 0;
 const GROUP_READS: u32 = 0o640;
 const OWNER_ONLY: u32 = 0o600;
@@ -132,12 +130,7 @@ pub(crate) fn read_public(path: &Path) -> io::Result<String> {
 /// The text without a byte-order mark, which editors on Windows add.
 fn read_small(file: File) -> io::Result<String> {
     let invalid = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason);
-    let mut bytes = Vec::new();
-    let mut limited = file.take(FILE_BYTES_MAX + 1);
-    limited.read_to_end(&mut bytes)?;
-    if limited.limit() == 0 {
-        return Err(invalid("it is larger than 1 MiB"));
-    }
+    let bytes = quorate_pem::read_at_most(file, quorate_pem::FILE_BYTES_MAX)?;
     if matches!(
         bytes.as_slice(),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] | [1..=0x7f, 0, ..]
