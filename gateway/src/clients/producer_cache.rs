@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate::{
-    AckLevel, Compression, Delivery, Error, ErrorCode, Message, Outcome, Producer, Receipt,
+    AckLevel, Compression, Delivery, Error, ErrorCode, Message, MessageId, Outcome, Producer,
+    Receipt,
 };
 use quorate_protocol::{Access, Permission};
 
@@ -35,7 +36,10 @@ pub(crate) enum Batching {
     /// acknowledges.
     Checked,
     /// In one batch, so all messages have the same outcome.
-    Atomic,
+    Atomic {
+        /// The id that chooses the partition, as a key would.
+        placed_by: Option<MessageId>,
+    },
 }
 
 /// The open producers.
@@ -278,13 +282,20 @@ async fn send(
                 accepted.push(delivery);
             }
         }
-        Batching::Atomic => match producer.send_atomic(messages.to_vec()).await {
-            Ok(deliveries) => {
-                is_accepted.store(true, Ordering::Relaxed);
-                accepted.extend(deliveries.into_iter().map(Ok));
+        Batching::Atomic { placed_by } => {
+            let partition = placed_by.map(|id| producer.partition_of(id.get().to_be_bytes()));
+            let batch = messages.iter().map(|message| match partition {
+                Some(partition) => message.clone().partition(partition.get()),
+                None => message.clone(),
+            });
+            match producer.send_atomic(batch.collect::<Vec<_>>()).await {
+                Ok(deliveries) => {
+                    is_accepted.store(true, Ordering::Relaxed);
+                    accepted.extend(deliveries.into_iter().map(Ok));
+                }
+                Err(error) => return vec![Err(error); messages.len()],
             }
-            Err(error) => return vec![Err(error); messages.len()],
-        },
+        }
     }
     let mut results = Vec::with_capacity(messages.len());
     for delivery in accepted {

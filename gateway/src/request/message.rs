@@ -136,6 +136,27 @@ impl PublishRequest {
         copies * (further * (MESSAGE_OVERHEAD + traces) + headers.sum::<usize>()) as u64
     }
 
+    /// The id that chooses the partition of an atomic batch without a key and a partition.
+    ///
+    /// A producer refuses such a batch if it has ids, because another batch may have the same ones
+    /// in another order. But random ids, and those of an `Idempotency-Key`, only let this very
+    /// request be repeated. The Node package gives random ones to all messages.
+    pub(crate) fn placing_id(&self, defaults: &RequestDefaults) -> Option<MessageId> {
+        let is_free = |record: &RecordFields| {
+            let is_placed =
+                record.key.is_some() || record.key_base64.is_some() || record.partition.is_some();
+            // A condition is about a partition that the caller knows.
+            let has_condition = record.expect_end.is_some();
+            !is_placed && !has_condition && record.id.as_deref().is_none_or(is_random_uuid)
+        };
+        if !self.records.iter().all(is_free) {
+            return None;
+        }
+
+        // An invalid id fails the request when its message is made.
+        self.records.first()?.message_id(0, defaults).ok()?
+    }
+
     pub(crate) fn messages(self, defaults: &RequestDefaults) -> Result<Vec<Message>, Problem> {
         if self.records.is_empty() {
             return Err(Problem::invalid(
@@ -167,6 +188,20 @@ impl RecordFields {
         self.message(0, &RequestDefaults::default())
     }
 
+    fn message_id(
+        &self,
+        at: usize,
+        defaults: &RequestDefaults,
+    ) -> Result<Option<MessageId>, String> {
+        let Some(id) = &self.id else {
+            let key = defaults.idempotency_key;
+            return Ok(key.map(|key| MessageId::named(key, at.to_string().as_bytes())));
+        };
+        id.parse()
+            .map(Some)
+            .map_err(|_| format!("`id` must be a UUID, not {id:?}"))
+    }
+
     fn message(self, at: usize, defaults: &RequestDefaults) -> Result<Message, String> {
         // JavaScript omits a field that is `undefined`, which must not delete a key.
         if self.value.is_none() && self.value_base64.is_none() && !self.tombstone {
@@ -175,21 +210,13 @@ impl RecordFields {
                     .to_owned(),
             );
         }
+        let id = self.message_id(at, defaults)?;
         let (value, encoded) = (self.value.flatten(), self.value_base64.flatten());
         if self.tombstone && (value.is_some() || encoded.is_some()) {
             return Err("a tombstone has no value: give one or the other".to_owned());
         }
         let message = with_value(value.as_deref(), encoded.as_deref(), &self.headers)?;
         let mut message = with_key(message, self.key, self.key_base64.as_deref())?;
-        let id = match self.id {
-            Some(id) => {
-                let parsed = id.parse::<MessageId>();
-                Some(parsed.map_err(|_| format!("`id` must be a UUID, not {id:?}"))?)
-            }
-            None => defaults
-                .idempotency_key
-                .map(|key| MessageId::named(key, at.to_string().as_bytes())),
-        };
         if let Some(id) = id {
             message = message.id(id);
         }
@@ -263,6 +290,23 @@ pub(crate) fn with_value(
         (None, Some(encoded)) => Message::new(decode(encoded)?),
         (None, None) => Message::empty(),
     })
+}
+
+/// Whether a text is a UUID of version 4.
+fn is_random_uuid(text: &str) -> bool {
+    text.parse::<MessageId>()
+        .is_ok_and(|id| (id.get() >> 76) & 0xf == 4)
+}
+
+/// Checks the id in a header, from which those of a request's messages are derived. The producer
+/// sees only these, so it cannot recognise the id of an empty name.
+pub(crate) fn check_request_id(header: &str, id: MessageId) -> Result<MessageId, Problem> {
+    if id == MessageId::hash("") {
+        return Err(Problem::invalid(format!(
+            "the header {header} has the id of an empty name, so all such requests would be duplicates: give each request its own id"
+        )));
+    }
+    Ok(id)
 }
 
 /// Gives a message its `key` or `key_base64`, if there is one.

@@ -14,7 +14,8 @@ const RECORDS_MAX: u32 = 10_000;
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ReadRange {
-    /// The partition; default 0. A search reads all partitions by default.
+    /// Only this partition. Without it, all are read; a page of a topic with several then takes no
+    /// offset in from and until.
     pub(crate) partition: Option<u32>,
     /// earliest, latest, offset:N, time:T or last:N; T is RFC 3339 or -1h.
     pub(crate) from: Option<String>,
@@ -78,7 +79,7 @@ impl ReadRange {
         }
         if self.cursor.is_some() && self.partition.is_some() {
             return Err(Problem::invalid(
-                "the `cursor` already names the partition: leave out `partition`",
+                "the `cursor` already names its partitions: leave out `partition`",
             ));
         }
         if let Some(limit) = self

@@ -1,4 +1,4 @@
-//! Where a search continues. Unlike the cursor of a read, it leads through several partitions.
+//! Where a search continues. Its requests repeat `from`, for the partitions that they begin.
 
 use std::fmt;
 

@@ -10,7 +10,7 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
-use crate::rest::group_moves::{restrict, start};
+use crate::rest::group_moves::{reset_position, restrict};
 use crate::rest::groups::{address, changing, named};
 use crate::routes::{Guard, Routes};
 
@@ -79,7 +79,7 @@ async fn effects(
         }
         (Some("delete"), None, None, None) => admin.effects_of_group_deletion(&group).await,
         (Some("reset"), Some(to), topic, None) => {
-            let reset = admin.reset_group(&group, start("to", &to)?).dry_run();
+            let reset = admin.reset_group(&group, reset_position(&to)?).dry_run();
             let topic = named(topic.as_deref())?;
             if topic.is_some() {
                 // The topic is looked up with the broker's rights, which would reveal whether it

@@ -62,7 +62,7 @@ async fn reset(
     )?;
     let reset = app
         .admin_for(&caller)
-        .reset_group(&group, start("to", &wanted.to)?);
+        .reset_group(&group, reset_position(&wanted.to)?);
     respond(
         &group,
         restrict(reset, topic, wanted.partition),
@@ -102,9 +102,11 @@ async fn replay(
         rpc::REPLAY_GROUP.spec.audit_name,
         changing(&group, topic),
     )?;
-    let replay = app
-        .admin_for(&caller)
-        .replay_group(&group, start("from", &wanted.from)?);
+    let from = wanted
+        .from
+        .parse()
+        .map_err(|problem| Problem::invalid(format!("`from`: {problem}")))?;
+    let replay = app.admin_for(&caller).replay_group(&group, from);
     respond(
         &group,
         restrict(replay, topic, wanted.partition),
@@ -113,9 +115,9 @@ async fn replay(
     .await
 }
 
-pub(super) fn start(field: &str, text: &str) -> Result<Start, Problem> {
-    text.parse()
-        .map_err(|problem| Problem::invalid(format!("`{field}`: {problem}")))
+/// A reset gives up the work before its position, so a time needs its unit.
+pub(super) fn reset_position(to: &str) -> Result<Start, Problem> {
+    Start::parse_with_unit(to).map_err(|problem| Problem::invalid(format!("`to`: {problem}")))
 }
 
 pub(super) fn restrict(

@@ -16,7 +16,9 @@ use crate::clients::producer_cache::Batching;
 use crate::host::Caller;
 use crate::problem::{Problem, ProblemDetails};
 use crate::request::body::JsonBody;
-use crate::request::message::{PublishRequest, RequestDefaults, TRACEPARENT, TRACESTATE};
+use crate::request::message::{
+    PublishRequest, RequestDefaults, TRACEPARENT, TRACESTATE, check_request_id,
+};
 use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::response::json_response::JsonResponse;
 use crate::response::page;
@@ -81,7 +83,8 @@ pub(super) async fn publish(
     app.memory_for(&caller)
         .grow_body(&mut permit, publication.overhead(&defaults))?;
     let batching = if publication.atomic {
-        Batching::Atomic
+        let placed_by = publication.placing_id(&defaults);
+        Batching::Atomic { placed_by }
     } else {
         Batching::Independent
     };
@@ -131,7 +134,7 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<MessageId>, 
         .and_then(|rest| rest.strip_suffix('"'));
     let key = quoted.unwrap_or(text).parse().ok();
     let key = key.ok_or_else(|| Problem::invalid("the Idempotency-Key must be a UUID"))?;
-    Ok(Some(key))
+    check_request_id(IDEMPOTENCY_KEY, key).map(Some)
 }
 
 /// An invalid trace context is ignored, as the W3C standard demands.

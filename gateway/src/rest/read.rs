@@ -1,7 +1,8 @@
-//! Reads a partition's history page by page, and deletes its beginning.
+//! Reads a topic's history page by page, and deletes its beginning.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
+use quorate::Start;
 use quorate_json::{PageView, RecordDeletionView, RecordView};
 use quorate_protocol::{Permission, rpc};
 use serde::Deserialize;
@@ -66,8 +67,7 @@ async fn delete(
     let before = params.before.ok_or_else(|| {
         Problem::invalid("`before` is missing: the first records that stay, such as -30d or latest")
     })?;
-    let before = before
-        .parse()
+    let before = Start::parse_with_unit(&before)
         .map_err(|problem| Problem::invalid(format!("`before`: {problem}")))?;
     let admin = app.admin_for(&caller);
     let mut request = admin.delete_records(&topic, before);
@@ -85,8 +85,8 @@ async fn delete(
     Ok(JsonResponse::new(view))
 }
 
-/// Reads a page of a partition's history. With `Accept: text/event-stream`, follows the topic as
-/// server-sent events.
+/// Reads a page of a topic's history, one partition after another. With
+/// `Accept: text/event-stream`, follows the topic as server-sent events.
 ///
 /// With `key` or `contains`, searches the topic. One request reads only a part of it, so a page may
 /// be empty: repeat the request with `cursor` until `next` is null.

@@ -81,6 +81,7 @@ async fn invalid_requests_about_keys_say_what_to_do() {
             "the path names the key",
         ),
         (&[], "{}", "use DELETE"),
+        (&[("if-match", "")], value, "If-Match must be"),
         (&[("if-match", "41")], value, "such as \"41\""),
         (&[("if-none-match", "\"41\"")], value, "must be *"),
         (

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::http_client::{HttpClient, JSON};
+use crate::live::socket::Socket;
 use crate::server::TestServer;
 
 const RECORDS: &str = "/v1/topics/orders/records";
@@ -222,7 +223,7 @@ async fn history_is_read_by_offset_time_last_n_and_cursor() {
         answer.json()
     };
     assert_eq!(
-        values(&read(&mut admin, "from=offset:3&until=offset:5").await),
+        values(&read(&mut admin, "partition=0&from=offset:3&until=offset:5").await),
         ["3", "4"]
     );
     assert_eq!(values(&read(&mut admin, "last_n=2").await), ["8", "9"]);
@@ -239,7 +240,9 @@ async fn history_is_read_by_offset_time_last_n_and_cursor() {
     let second = read(&mut admin, &format!("cursor={next}&limit=100")).await;
     assert_eq!(values(&second), ["4", "5", "6", "7", "8", "9"]);
     assert_eq!(second["next"], Value::Null);
-    let beyond = admin.get(&format!("{RECORDS}?from=offset:99")).await;
+    let beyond = admin
+        .get(&format!("{RECORDS}?partition=0&from=offset:99"))
+        .await;
     assert_eq!(beyond.status, 416, "{beyond:?}");
     for query in [
         "limit=0",
@@ -310,6 +313,48 @@ async fn atomic_batch_is_stored_whole_or_not_at_all() {
 }
 
 #[quorate_tests::test]
+async fn atomic_batch_without_a_key_needs_ids_that_no_other_batch_has() {
+    let server = TestServer::start().await;
+    let mut admin = topic(&server).await;
+    let batch = |ids: [Option<String>; 2]| {
+        json!({"atomic":true,"records":ids.map(|id| json!({"value":1,"id":id}))}).to_string()
+    };
+    let random = [1, 2].map(|number| Some(format!("00000000-0000-4000-8000-{number:012}")));
+    let named = ["a", "b"].map(|name| Some(quorate::MessageId::hash(name).to_string()));
+    let headers = [
+        JSON,
+        ("idempotency-key", "6ba7b812-9dad-11d1-80b4-00c04fd430c8"),
+    ];
+
+    for body in [batch(random), batch([None, None])] {
+        for duplicate in [false, true] {
+            let stored = admin.with_headers("POST", RECORDS, &headers, body.clone());
+            let stored = stored.await.json();
+            assert_eq!(stored["results"][1]["duplicate"], duplicate, "{stored}");
+        }
+    }
+    assert_eq!(admin.post(RECORDS, batch(named)).await.status, 400);
+}
+
+#[quorate_tests::test]
+async fn time_without_a_unit_is_refused_where_it_gives_up_records() {
+    let server = TestServer::start().await;
+    let mut admin = topic(&server).await;
+    let group = "/v1/groups/billing";
+    admin.put(group, r#"{"topics":["orders"]}"#).await;
+
+    let deletion = admin.delete(&format!("{RECORDS}?before=time:-30")).await;
+    let path = format!("{group}/reset");
+    let reset = admin.post(&path, r#"{"to":"time:-30"}"#).await;
+
+    for refused in [deletion, reset] {
+        assert_eq!(refused.status, 400, "{refused:?}");
+        let problem = refused.json();
+        assert!(problem["detail"].as_str().unwrap().contains("has no unit"));
+    }
+}
+
+#[quorate_tests::test]
 async fn partition_of_a_key_is_where_it_is_published() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -326,4 +371,59 @@ async fn partition_of_a_key_is_where_it_is_published() {
     for query in ["", "key=%FF", "key_base64=a", "key=a&key_base64=anna"] {
         assert_eq!(admin.get(&path(query)).await.status, 400, "{query}");
     }
+}
+
+#[quorate_tests::test]
+async fn pages_without_a_partition_cover_the_topic() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/orders", r#"{"partitions":3}"#).await;
+    let path = "/v1/topics/orders/records";
+    let records = [("a", 0), ("b", 2), ("c", 2)]
+        .map(|(value, partition)| json!({"value":value,"partition":partition}));
+    let body = json!({ "records": records }).to_string();
+    assert_eq!(admin.post(path, body).await.status, 200);
+
+    let first = admin.get(&format!("{path}?limit=2")).await.json();
+    let cursor = first["next"].as_str().unwrap();
+    let last = admin.get(&format!("{path}?cursor={cursor}")).await.json();
+    let at_offset = admin.get(&format!("{path}?from=offset:0")).await;
+
+    let records = [&first, &last].map(|page| page["records"].as_array().unwrap());
+    let values = records.into_iter().flatten().map(|record| &record["value"]);
+    assert_eq!(values.collect::<Vec<_>>(), ["a", "b", "c"]);
+    assert!(last["next"].is_null(), "{last}");
+    assert_eq!(at_offset.status, 400);
+}
+
+#[quorate_tests::test]
+async fn mistake_that_would_lose_records_is_refused() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/jobs", "{}").await;
+    let path = "/v1/topics/jobs/records";
+    let empty_name = quorate::MessageId::hash("").to_string();
+    let due = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() + 3_600_000_000;
+    let delayed = json!({"quorate-deliver-at": due.to_string()});
+    let mut socket = Socket::admin(&server).await;
+
+    for message in [
+        json!({"value":"x","id":empty_name}),
+        json!({"value":"x","ttl_ms":1_000,"headers":delayed}),
+    ] {
+        let body = json!({"records":[message]}).to_string();
+        assert_eq!(admin.post(path, body).await.status, 400, "{message}");
+        let request = json!({"type":"publish","topic":"jobs","message":message});
+        let refused = socket.answer(request).await;
+        assert_eq!(refused["error"]["code"], "BAD_REQUEST", "{refused}");
+    }
+    for path in [path, "/v1/topics/jobs/ingest"] {
+        let headers = [JSON, ("idempotency-key", &empty_name)];
+        let body = r#"{"records":[{"value":"x"}]}"#;
+        let mut sender = HttpClient::admin(&server).await;
+        let refused = sender.with_headers("POST", path, &headers, body).await;
+        assert_eq!(refused.status, 400, "{path}");
+    }
+
+    assert_eq!(admin.get(path).await.json()["tail"], 0);
 }
