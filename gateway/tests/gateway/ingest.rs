@@ -317,7 +317,7 @@ async fn id_scope_separates_senders_for_every_kind_of_id() {
     for (query, admin) in kinds {
         let till = &*[admin, &[("authorization", password.as_str())]].concat();
         for (scope, headers, counts) in [
-            ("", admin, [1, 0]),
+            ("id_scope=topic", admin, [1, 0]),
             ("id_scope=topic", till, [0, 1]),
             ("id_scope=sender", till, [1, 0]),
             ("id_scope=sender", admin, [1, 0]),
@@ -336,6 +336,31 @@ async fn id_scope_separates_senders_for_every_kind_of_id() {
     assert_eq!(ids[0], "0775ff9d-4b76-5753-ad9e-9f9df18b2094");
     assert_eq!(ids[1], "b333c22f-d7ec-56b2-b383-e7eac4b4a83f");
     assert_eq!(ids[3], "06fd4c5d-accb-5612-b51f-e5836e1e37b9");
+}
+
+#[quorate_tests::test]
+async fn ids_count_for_each_sender_except_those_of_cloud_events() {
+    const STORED: [u64; 2] = [1, 0];
+    const DUPLICATE: [u64; 2] = [0, 1];
+    let hooks = Hooks::start("{}").await;
+    let password = basic(&format!(":{TOKEN}"));
+    let event = r#"{"source":"s","id":"a","number":1}"#;
+    let kinds: [(&str, RequestHeaders<'_>, _); 6] = [
+        ("id_field=id", &[], STORED),
+        ("", &[("idempotency-key", "1001")], STORED),
+        ("id_header=x", &[("x", "1002")], STORED),
+        ("id_field=number", &[EVENT], STORED),
+        ("", &[("ce-source", "s"), ("ce-id", "b")], DUPLICATE),
+        ("", &[EVENT], DUPLICATE),
+    ];
+
+    for (query, admin, of_second_sender) in kinds {
+        let till = &*[admin, &[("authorization", password.as_str())]].concat();
+        for (headers, counts) in [(admin, STORED), (till, of_second_sender), (till, DUPLICATE)] {
+            let stored = hooks.store(query, headers, event).await;
+            assert_eq!(stored, counts, "{query} {headers:?}");
+        }
+    }
 }
 
 #[quorate_tests::test]

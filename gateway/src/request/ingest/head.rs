@@ -11,7 +11,7 @@ use crate::request::ingest::cloud_event::{self, BATCHED, HEADER_PREFIX, STRUCTUR
 use crate::request::ingest::json_field::JsonField;
 use crate::request::ingest::split::{BodySplit, without_mark};
 use crate::request::json::{CONTENT_TYPE, JSON, is_json_type, is_shallow};
-use crate::request::message::{HEADER_OVERHEAD, MESSAGE_OVERHEAD};
+use crate::request::message::{HEADER_OVERHEAD, MESSAGE_OVERHEAD, check_request_id};
 
 const NDJSON: [&str; 5] = [
     "application/x-ndjson",
@@ -30,7 +30,7 @@ const SECRET_HEADERS: [&str; 5] = [
 ];
 /// The namespace of request ids that are not UUIDs. Stored ids depend on it, so it never changes.
 const REQUEST_IDS: MessageId = MessageId::new(0xd4a8_06f1_5b7e_4c39_9a20_e6c3_71b8_f52d);
-/// The namespace of principals, for `id_scope=sender`. It never changes either.
+/// The namespace of principals, for ids in the scope of a sender. It never changes either.
 const SENDERS: MessageId = MessageId::new(0x91f4_2d68_c7a0_4be5_83b1_0e6d_4a95_f7c2);
 
 #[derive(Debug, Deserialize)]
@@ -54,7 +54,8 @@ pub(crate) struct IngestParameters {
     keep_headers: Option<String>,
     /// The JSON field that identifies each message: a name, or a JSON Pointer such as `/data/id`.
     id_field: Option<String>,
-    /// With `sender`, equal ids of different principals are not duplicates; default: `topic`.
+    /// With `sender`, equal ids of different principals are not duplicates; with `topic`, they are.
+    /// Unless this is given, the ids of CloudEvents count for the topic, and others for the sender.
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     #[cfg_attr(test, schemars(extend("enum" = ["topic", "sender"])))]
     id_scope: Option<IdScope>,
@@ -131,6 +132,16 @@ impl IngestHead {
             BodySplit::Lines | BodySplit::Array => (ValueSyntax::Json, Some(JSON)),
         };
 
+        // The source of a CloudEvent already tells the senders apart, whoever passes it on.
+        let has_event_ids = (binary_event.is_some() || syntax == ValueSyntax::CloudEvent)
+            && parameters.id_field.is_none()
+            && parameters.id_header.is_none();
+        let is_scoped = match parameters.id_scope {
+            Some(scope) => scope == IdScope::Sender,
+            None => !has_event_ids,
+        };
+        let sender = is_scoped.then(|| MessageId::named(SENDERS, principal.as_bytes()));
+
         let ids = match (parameters.id_field, &parameters.id_header, binary_event) {
             (Some(_), Some(_), _) => {
                 return Err(Problem::invalid("give `id_field` or `id_header`, not both"));
@@ -144,8 +155,6 @@ impl IngestHead {
             }
             _ => MessageIds::OfValues,
         };
-        let is_scoped = parameters.id_scope == Some(IdScope::Sender);
-        let sender = is_scoped.then(|| MessageId::named(SENDERS, principal.as_bytes()));
 
         let key = match (parameters.key, &parameters.key_header) {
             (Some(_), Some(_)) => {
@@ -316,7 +325,7 @@ fn numbered_by(headers: &HeaderMap, name: &str) -> Result<MessageIds, Problem> {
         .ok()
         .and_then(|text| text.parse().ok());
     let id = uuid.unwrap_or_else(|| MessageId::named(REQUEST_IDS, &value));
-    Ok(MessageIds::Numbered(id))
+    check_request_id(name, id).map(MessageIds::Numbered)
 }
 
 fn kept_headers(
