@@ -52,7 +52,7 @@ socket.onclose = ({ code }) => { throw new Error(`the connection has ended: ${co
 await new Promise((resolve) => { socket.onopen = resolve; });
 
 await call({ type: 'subscribe', topic: 'jobs', client_id: 'log' });
-await call({ type: 'join', group: 'resize', topics: ['jobs'], one_per_partition: true });
+await call({ type: 'join', group: 'resize', topics: ['jobs'] });
 for (const image of ['cat.png', 'dog.png', 'owl.png']) {
   const message = { id: crypto.randomUUID(), payload: { image } };
   const receipt = await call({ type: 'publish', topic: 'jobs', message });

@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{
-    BatchWait, ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, MessageId, Record,
+    BatchWait, ErrorCode, Gap, Group, GroupRecord, InheritedSetting, LoanReceipt, MessageId, Record,
 };
 use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::internal::MEMBER_RECORDS_MAX;
@@ -40,6 +41,8 @@ const IN_FLIGHT_MAX: usize = MEMBER_RECORDS_MAX;
 const TURN_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a member without records stays after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// How long a gap waits for the next request, after its member has left the group.
+const GAP_WAIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long an empty response waits to learn whether its topics exist.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often idle members are removed.
@@ -107,6 +110,8 @@ struct QueueMember {
     used: Mutex<Duration>,
     /// Whether the caller that has `group` has found no records, and waits for new ones.
     is_empty: watch::Sender<bool>,
+    /// The gaps that no response has had yet. The brokers report each only once.
+    gaps: Mutex<Vec<Gap>>,
 }
 
 impl QueueMember {
@@ -127,6 +132,28 @@ impl QueueMember {
         // The last caller may have disconnected while it waited.
         self.is_empty.send_replace(false);
         Some(group)
+    }
+
+    /// Leaves the group, and keeps the gaps that have arrived since it was last read.
+    fn leave(&self, group: &mut Option<Group>) {
+        let Some(mut group) = group.take() else {
+            return;
+        };
+
+        let mut cx = Context::from_waker(Waker::noop());
+        while let Poll::Ready(Some(next)) = group.poll_batch(&mut cx, 1, 1, BatchWait::Never) {
+            match next {
+                Ok(records) => return records.into_iter().for_each(GroupRecord::requeue),
+                Err(error) => match error.gap() {
+                    Some(gap) => self.gaps.lock().push(gap.clone()),
+                    None => return,
+                },
+            }
+        }
+    }
+
+    fn has_gaps(&self) -> bool {
+        !self.gaps.lock().is_empty()
     }
 }
 
@@ -175,8 +202,16 @@ impl QueueMembers {
         missing.iter().map(ToString::to_string).collect()
     }
 
+    /// Removes the gaps that a member has found, for a response.
+    pub(crate) fn take_gaps(&self, key: &MemberKey) -> Vec<Gap> {
+        let all = self.all.lock();
+        let gaps = all.get(key).map(|member| member.gaps.lock().split_off(0));
+        gaps.unwrap_or_default()
+    }
+
     /// Returns up to `max` of the records that wait at the brokers, with the settings that the
-    /// member inherits from its group. If there are none, waits at most `wait` for the first one.
+    /// member inherits from its group. If there are none, waits at most `wait` for the first one
+    /// or for a gap.
     ///
     /// If this future is dropped while it waits, no record is taken.
     pub(crate) async fn take(
@@ -203,13 +238,13 @@ impl QueueMembers {
         let estimate = (max * RECORD_BYTES_ESTIMATE).min(RESPONSE_BYTES_MAX);
         let mut permit = memory.take(Purpose::HttpPages, estimate as u64).await?;
         let left = until.saturating_sub(self.clock.monotonic());
-        let taken = next_batch(joined, max, left, &member.is_empty, memory, &mut permit).await;
+        let taken = next_batch(joined, max, left, &member, memory, &mut permit).await;
         let taken =
             taken.map(|records| joined.store_leases(records, HoldMode::TAKE, key.hold, worker));
 
         let inherited = joined.inherited();
         if taken.is_err() {
-            *group = None;
+            member.leave(&mut group);
         }
         *member.used.lock() = self.clock.monotonic();
         Ok(TakenBatch {
@@ -233,6 +268,7 @@ impl QueueMembers {
             group: AsyncMutex::new(None),
             used: Mutex::new(self.clock.monotonic()),
             is_empty: watch::Sender::new(false),
+            gaps: Mutex::default(),
         });
         all.insert(key.clone(), Arc::clone(&member));
         Ok(member)
@@ -284,19 +320,26 @@ impl QueueMembers {
                 let now = self.clock.monotonic();
                 let mut all = self.all.lock();
                 all.retain(|key, member| {
+                    let is_in_use = Arc::strong_count(member) > 1;
+                    let (false, Ok(mut group)) = (is_in_use, member.group.try_lock()) else {
+                        return true;
+                    };
+
                     // Below feature level 3 the member keeps the leases of the records that it has
                     // returned.
-                    let group = member.group.try_lock();
-                    let has_records = group.is_ok_and(|group| {
-                        group.as_ref().is_some_and(|group| group.in_flight() > 0)
-                    });
+                    let has_records = group.as_ref().is_some_and(|group| group.in_flight() > 0);
                     let hold = if has_records {
                         key.hold
                     } else {
                         Duration::ZERO
                     };
-                    let end = *member.used.lock() + hold + IDLE_MAX;
-                    now < end || Arc::strong_count(member) > 1
+                    let used = *member.used.lock();
+                    if now < used + hold + IDLE_MAX {
+                        return true;
+                    }
+
+                    member.leave(&mut group);
+                    member.has_gaps() && now < used + GAP_WAIT_MAX
                 });
             }
         };
@@ -305,31 +348,32 @@ impl QueueMembers {
     }
 }
 
-/// Up to `max` records. If none waits at the brokers, waits at most `wait` for the first one.
+/// Up to `max` records. If none waits at the brokers, waits at most `wait` for the first one or for
+/// a gap.
 async fn next_batch(
     group: &mut Group,
     max: usize,
     wait: Duration,
-    is_empty: &watch::Sender<bool>,
+    member: &QueueMember,
     memory: &CallerMemory,
     permit: &mut MemoryPermit,
 ) -> Result<Vec<GroupRecord>, Problem> {
     let timeout = tokio::time::sleep(wait);
-    let mut taken = next_records(group, max, BatchWait::ForBrokers, memory).await?;
-    if taken.is_empty() && !wait.is_zero() {
+    let mut taken = next_records(group, max, BatchWait::ForBrokers, member, memory).await?;
+    if taken.is_empty() && !wait.is_zero() && !member.has_gaps() {
         // A caller that waits for new records holds no memory for them.
         permit.resize(0);
-        is_empty.send_replace(true);
+        member.is_empty.send_replace(true);
         let waited = tokio::select! {
             biased;
-            taken = next_records(group, max, BatchWait::ForRecords, memory) => Some(taken),
+            taken = next_records(group, max, BatchWait::ForRecords, member, memory) => Some(taken),
             () = timeout => None,
         };
-        is_empty.send_replace(false);
+        member.is_empty.send_replace(false);
         taken = match waited {
             Some(taken) => taken?,
             // This also withdraws the demand, so that no record waits here for an absent caller.
-            None => next_records(group, max, BatchWait::ForBrokers, memory).await?,
+            None => next_records(group, max, BatchWait::ForBrokers, member, memory).await?,
         };
     }
     let bytes: usize = taken.iter().map(|record| record_bytes(record)).sum();
@@ -350,7 +394,8 @@ async fn next_batch(
 async fn next_records(
     group: &mut Group,
     max: usize,
-    wait: BatchWait,
+    mut wait: BatchWait,
+    member: &QueueMember,
     memory: &CallerMemory,
 ) -> Result<Vec<GroupRecord>, Problem> {
     loop {
@@ -364,12 +409,17 @@ async fn next_records(
         });
         match batch.await {
             None => return Err(Problem::not_found("the consumer group has ended")),
-            // Missing records count as done.
-            Some(Err(error)) if error.gap().is_some() => {}
+            Some(Ok(records)) => return Ok(records),
             Some(Err(error)) if error.code() == ErrorCode::OVERLOADED => {
                 return Err(Problem::overloaded(error.to_string()));
             }
-            Some(taken) => return Ok(taken?),
+            Some(Err(error)) => {
+                let Some(gap) = error.gap() else {
+                    return Err(error.into());
+                };
+                member.gaps.lock().push(gap.clone());
+                wait = BatchWait::ForBrokers;
+            }
         }
     }
 }

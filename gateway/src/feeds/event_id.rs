@@ -5,7 +5,6 @@
 //! version 0.2 accepts the id too. Ids from that version have no hash.
 
 use std::fmt;
-use std::str::FromStr;
 
 use quorate::TopicId;
 
@@ -34,6 +33,18 @@ pub(crate) struct LastEventId {
 }
 
 impl LastEventId {
+    /// Parses the id of a reader that asks for these partitions, or else for all. The id cannot
+    /// decide that: it does not say whether its stream had all partitions.
+    pub(crate) fn parse_for(text: &str, partitions: &[u32]) -> Result<Self, String> {
+        let mut entries = text.split(',').filter_map(|entry| entry.split_once(':'));
+        let topic_hash = match (entries.next(), entries.next()) {
+            (Some((first, hash)), Some((second, _))) if first == second => hash.parse().ok(),
+            _ => None,
+        };
+        let next = text.parse::<Positions>()?.continued_in(partitions)?;
+        Ok(Self { topic_hash, next })
+    }
+
     /// Whether the id is known to come from another topic than this one.
     pub(crate) fn is_foreign_to(&self, topic: TopicId) -> bool {
         self.topic_hash.is_some_and(|hash| hash != topic.hash32())
@@ -46,19 +57,5 @@ impl From<Positions> for LastEventId {
             topic_hash: None,
             next,
         }
-    }
-}
-
-impl FromStr for LastEventId {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let mut entries = text.split(',').filter_map(|entry| entry.split_once(':'));
-        let topic_hash = match (entries.next(), entries.next()) {
-            (Some((first, hash)), Some((second, _))) if first == second => hash.parse().ok(),
-            _ => None,
-        };
-        let next = text.parse()?;
-        Ok(Self { topic_hash, next })
     }
 }

@@ -29,20 +29,29 @@ impl Positions {
         positions
     }
 
-    /// The positions that a client has sent, for these partitions or else for all. A partition
-    /// without an offset begins at 0.
+    /// The offsets that a client has sent, as for [`Self::continued_in`].
     pub(crate) fn resumed(
         offsets: &BTreeMap<String, u64>,
         partitions: &[u32],
     ) -> Result<Self, String> {
-        let mut all = Self::default();
-        all.follow_added(true);
+        let mut sent = Self::default();
         for (name, offset) in offsets {
             let partition = name
                 .parse()
                 .map_err(|_| format!("`{name:.64}` is not the number of a partition"))?;
             check_range(partition, *offset)?;
-            all.take(partition, 0, *offset);
+            sent.set(partition, *offset);
+        }
+        sent.continued_in(partitions)
+    }
+
+    /// The positions of a reader that continues in these partitions, or else in all, also in those
+    /// that are added. A partition without an offset begins at 0.
+    pub(crate) fn continued_in(&self, partitions: &[u32]) -> Result<Self, String> {
+        let mut all = Self::default();
+        all.follow_added(true);
+        for (partition, offset) in self.iter() {
+            all.take(partition, 0, offset);
         }
 
         if partitions.is_empty() {

@@ -25,7 +25,7 @@ use crate::feeds::notifier::Notifier;
 use crate::feeds::ordered_reader::order_wait;
 use crate::feeds::positions::Positions;
 use crate::host::Caller;
-use crate::live::reply_writer::GapContent;
+use crate::live::reply_writer::TopicGap;
 use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, OutputGate};
 use crate::problem::Problem;
 use crate::request::read_range::ReadRange;
@@ -112,12 +112,8 @@ pub(super) fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<Foll
     let header = header.map(|last| String::from_utf8_lossy(last.as_bytes()));
     let last = header.as_deref().or(range.last_event_id.as_deref());
     if let Some(last) = last.filter(|last| !last.is_empty()) {
-        let mut last: LastEventId = last.parse().map_err(Problem::invalid)?;
-        // An id does not say whether its stream had all partitions. A repeated address does.
-        let repeats_address = range.from.is_some() || range.last_n.is_some();
-        last.next
-            .follow_added(repeats_address && range.partition.is_none());
-        return Ok(FollowStart::Resume(last));
+        let last = LastEventId::parse_for(last, range.partition.as_slice());
+        return last.map(FollowStart::Resume).map_err(Problem::invalid);
     }
     let start = match (range.from, range.last_n) {
         (Some(_), Some(_)) => {
@@ -218,13 +214,6 @@ impl SseWriter {
 }
 
 #[derive(Serialize)]
-struct GapEvent<'a> {
-    topic: &'a str,
-    #[serde(flatten)]
-    gap: GapContent,
-}
-
-#[derive(Serialize)]
 struct CaughtUpEvent<'a> {
     topic: &'a str,
 }
@@ -237,10 +226,7 @@ impl EventWriter for SseWriter {
     }
 
     fn write_gap(&self, out: &mut Vec<u8>, missing: MissingRange, next: &Positions) {
-        let gap = GapEvent {
-            topic: &self.topic,
-            gap: GapContent::from(missing),
-        };
+        let gap = TopicGap::new(&self.topic, missing);
         write_event_at(out, "gap", &self.id(next), &gap);
     }
 

@@ -138,15 +138,36 @@ pub(crate) struct LostJob<'a> {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct GroupGap<'a> {
     msg: &'static str,
+    #[serde(flatten)]
+    gap: TopicGap<'a>,
+}
+
+/// The offsets of a partition whose records are missing; `to` is exclusive.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct TopicGap<'a> {
     topic: &'a str,
     #[serde(flatten)]
     gap: GapContent,
 }
 
+impl<'a> TopicGap<'a> {
+    pub(super) fn new(topic: &'a str, missing: MissingRange) -> Self {
+        let gap = GapContent::from(missing);
+        Self { topic, gap }
+    }
+}
+
+impl<'a> From<&'a Gap> for TopicGap<'a> {
+    fn from(gap: &'a Gap) -> Self {
+        Self::new(&gap.topic, MissingRange::from(gap))
+    }
+}
+
 /// A range of missing records, as JSON; `to` is exclusive.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(super) struct GapContent {
+struct GapContent {
     partition: u32,
     from: u64,
     to: u64,
@@ -283,8 +304,7 @@ impl ReplyWriter {
     pub(super) fn group_gap(self, out: &mut Vec<u8>, group: &str, gap: &Gap) {
         let content = GroupGap {
             msg: "gap",
-            topic: &gap.topic,
-            gap: GapContent::from(MissingRange::from(gap)),
+            gap: TopicGap::from(gap),
         };
         let group = Some(group);
         self.write(

@@ -169,7 +169,8 @@ pub(crate) struct RequestFields {
     /// The maximum number of unsettled records, 1 to 1,000. Default: 100.
     max: Option<usize>,
     /// In a group with partition order, sends a record only after the answer for the one before it
-    /// in its partition, so that no record overtakes a failed one. Default: false.
+    /// in its partition, so that no record overtakes a failed one. It is on unless the join has
+    /// `requeue_later`, which keeps that order too.
     one_per_partition: Option<bool>,
     /// In a group with partition order, `nack` and `requeue` also give back the unanswered records
     /// that were sent later from the same partition. Default: false.
@@ -404,10 +405,8 @@ impl RequestFields {
                 ))
             }
             (None, Some(after)) => {
-                let last = after.parse::<LastEventId>();
-                let mut last = last.map_err(|wrong| format!("after: {wrong}"))?;
-                last.next.follow_added(self.partitions.is_empty());
-                Ok(Some(last))
+                let last = LastEventId::parse_for(after, &self.partitions);
+                last.map(Some).map_err(|wrong| format!("after: {wrong}"))
             }
         }
     }
@@ -440,13 +439,14 @@ impl RequestFields {
             }
         };
 
+        let requeues_later = self.requeue_later == Some(true);
         Ok(Join {
             group: self.group()?,
             from: from.map_err(|wrong| format!("from: {wrong}"))?,
             delivery: GroupDelivery {
                 format: self.format(),
-                one_per_partition: self.one_per_partition == Some(true),
-                requeues_later: self.requeue_later == Some(true),
+                one_per_partition: self.one_per_partition.unwrap_or(!requeues_later),
+                requeues_later,
             },
             topics: self.topics,
             name: self.name,

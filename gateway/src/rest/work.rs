@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::app::App;
 use crate::clients::queue_members::{MemberKey, TakenBatch, TakenRecord};
 use crate::host::Caller;
+use crate::live::reply_writer::TopicGap;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::parameters::GroupPath;
@@ -169,6 +170,10 @@ impl<'a> From<&'a TakenRecord> for TakenView<'a> {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TakenRecords<'a> {
     records: Vec<TakenView<'a>>,
+    /// Jobs that were removed from their topic before the group had finished them. Each gap is in
+    /// one response only, which may have no records.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gaps: Vec<TopicGap<'a>>,
     /// Only without records: one for each named topic that does not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -198,7 +203,7 @@ fn between(
 
 /// Takes records of a work queue. Each comes with a receipt by which it is settled.
 ///
-/// * status 200: The records; none if none arrived in time.
+/// * status 200: The records; none if none arrived in time, or if a gap has ended the wait.
 async fn take(
     State(app): State<App>,
     caller: Caller,
@@ -240,9 +245,12 @@ async fn take(
         Vec::new()
     };
     let inherited = inherited.iter().map(InheritedView::from).collect();
+    // After everything that can fail, so that a failed request leaves the gaps to the next one.
+    let gaps = app.queue_members().take_gaps(&member);
 
     let empty = TakenRecords {
         records: Vec::new(),
+        gaps: gaps.iter().map(TopicGap::from).collect(),
         warnings,
         inherited,
     };

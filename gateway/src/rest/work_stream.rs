@@ -14,12 +14,12 @@ use quorate::{BatchWait, Error, Group};
 use quorate_json::InheritedView;
 use quorate_protocol::{HoldMode, MemberWorker, RemoteWorker};
 use serde::Deserialize;
-use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::app::App;
 use crate::clients::queue_members::{TakenRecord, may_store_later, next_or_gap};
 use crate::host::Caller;
+use crate::live::reply_writer::TopicGap;
 use crate::memory::{CONSUMER_BYTES, OutputGate};
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
@@ -190,8 +190,6 @@ fn write_error(out: &mut Vec<u8>, error: Error) -> bool {
         sse::write_failure(out, &Problem::from(error));
         return true;
     };
-    let (from, to) = (gap.from.get(), gap.to.get());
-    let missing = json!({"partition": gap.partition.get(), "from": from, "to": to});
-    sse::write_sse_event(out, Some("gap"), &missing);
+    sse::write_sse_event(out, Some("gap"), &TopicGap::from(gap));
     false
 }

@@ -297,3 +297,25 @@ async fn job_that_kills_its_caller_takes_no_neighbour_along() {
         }
     }
 }
+
+#[quorate_tests::test]
+async fn take_reports_removed_jobs_once() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/jobs", "{}").await;
+    let queue = r#"{"order":"none","topics":["jobs"]}"#;
+    assert_eq!(admin.put("/v1/groups/resize", queue).await.status, 201);
+    publish(&mut admin, &["removed", "removed too"]).await;
+    let deleted = admin.delete("/v1/topics/jobs/records?before=latest").await;
+    assert_eq!(deleted.status, 200);
+    let wanted = r#"{"topics":["jobs"],"wait_ms":60000}"#;
+
+    let told = admin.post(TAKE, wanted).await.json();
+    publish(&mut admin, &["new"]).await;
+    let later = admin.post(TAKE, wanted).await.json();
+
+    let gap = json!({"topic":"jobs","partition":0,"from":0,"to":2,"reason":"retention"});
+    assert_eq!(told, json!({"records":[],"gaps":[gap]}));
+    assert_eq!(later["records"][0]["value"], "new");
+    assert_eq!(later.get("gaps"), None);
+}

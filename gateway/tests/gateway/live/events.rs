@@ -323,7 +323,7 @@ async fn ordered_stream_merges_partitions_and_resumes() {
         }
     }
     let page = admin.get(&format!("{RECORDS}{query}")).await;
-    assert_eq!(page.status, 400, "a page has one partition");
+    assert_eq!(page.status, 400, "a page is not ordered by time");
 }
 
 #[quorate_tests::test]
@@ -360,13 +360,13 @@ async fn stream_follows_partitions_that_are_added() {
     let message = quorate::Message::new("added").partition(1);
     client.publish("orders", message).await.unwrap();
     assert_eq!(live.next().await.unwrap().data["value"], "added");
-    let resumed = Reader::open(&server, "?from=latest", Some(&last)).await;
-    assert_eq!(
-        resumed.unwrap().next().await.unwrap().data["value"],
-        "added"
-    );
-    // The id alone names the partitions.
-    let resumed = Reader::open(&server, "", Some(&last)).await;
+
+    for query in ["", "?from=latest", "?partition=1", "?ordered_within_ms=50"] {
+        let mut resumed = Reader::open(&server, query, Some(&last)).await.unwrap();
+        let event = resumed.next().await.unwrap();
+        assert_eq!(event.data["value"], "added", "{query}");
+    }
+    let resumed = Reader::open(&server, "?partition=0", Some(&last)).await;
     assert_eq!(resumed.unwrap().next().await.unwrap().name, "caught_up");
 }
 

@@ -49,7 +49,10 @@ async fn position(admin: &mut HttpClient) -> Value {
 async fn member_settles_records_on_a_websocket() {
     let (server, mut admin) = orders().await;
     let mut socket = Socket::admin(&server).await;
-    join(&mut socket, 2).await;
+    let several = json!({
+        "type": "join", "group": "billing", "topics": ["orders"], "max": 2, "one_per_partition": false,
+    });
+    assert_eq!(socket.answer(several).await["type"], "ack");
     let (_, _, first) = event(&mut socket).await;
     let (offset, attempt, second) = event(&mut socket).await;
     assert_eq!((offset, attempt), (1, 1));
@@ -140,11 +143,11 @@ async fn member_is_told_that_its_group_was_deleted() {
 }
 
 #[quorate_tests::test]
-async fn one_per_partition_lets_no_record_overtake_a_retry() {
+async fn no_record_overtakes_a_retry_by_default() {
     let (server, _admin) = orders().await;
     let mut socket = Socket::admin(&server).await;
     let topics = ["orders", "odrers"];
-    let join = json!({"type":"join","group":"billing","topics":topics,"one_per_partition":true});
+    let join = json!({"type":"join","group":"billing","topics":topics});
     let joined = socket.answer(join).await;
     let warning = joined["warnings"][0].as_str().unwrap();
     assert!(warning.contains("no topic odrers"), "{warning}");
