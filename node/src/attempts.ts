@@ -5,7 +5,7 @@ import type { Gateways } from './gateways.js';
 import { callHandler } from './handler.js';
 import { type BatchJob, type Handler, Reject, Retry, type RunningJob } from './job.js';
 import { messageId } from './message.js';
-import { check, LIKELY_DELAY_MAX_MS, UINT32, UNLIKELY_DELAY } from './options.js';
+import { check, UINT32 } from './options.js';
 import { StoredRecord } from './records.js';
 import { type RecordEvent, wireOf } from './socket-messages.js';
 import { type AttemptSpan, telemetry } from './telemetry.js';
@@ -129,7 +129,6 @@ export class Attempts {
     const isAnswer = error instanceof Reject || error instanceof Retry;
     const why = shortened(withCauses(isAnswer ? error.message : textOf(error), error)) || undefined;
     const delayMs = error instanceof Retry ? error.delayMs : undefined;
-    if (delayMs && delayMs > LIKELY_DELAY_MAX_MS) context.gateways.warnOnce(UNLIKELY_DELAY);
 
     const kind = error instanceof Reject ? 'reject' : 'nack';
     span?.fail(kind, why, error);

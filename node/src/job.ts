@@ -1,4 +1,4 @@
-import { wholeMs } from './options.js';
+import { wholeDelayMs } from './options.js';
 import type { StoredRecord } from './records.js';
 
 export interface Job extends StoredRecord {
@@ -62,6 +62,6 @@ export class Retry extends Error {
   constructor(first?: string | number, second?: number | null) {
     super(typeof first === 'number' ? undefined : first);
     const delayMs = second ?? (typeof first === 'number' ? first : undefined);
-    this.delayMs = delayMs === undefined ? undefined : wholeMs('delayMs', delayMs);
+    this.delayMs = delayMs === undefined ? undefined : wholeDelayMs(delayMs);
   }
 }

@@ -1,5 +1,5 @@
 import { REMOVES_TRACE } from './http.js';
-import { adviceFor, BYTES, check, LIKELY_DELAY_MAX_MS, MESSAGE_FIELDS, OBJECT, STRING, typeOf, UINT32, UNLIKELY_DELAY, wholeMs } from './options.js';
+import { adviceFor, BYTES, check, MESSAGE_FIELDS, OBJECT, STRING, typeOf, UINT32, wholeDelayMs, wholeMs } from './options.js';
 import { byteLength, concat, fromBase64, fromHex, isUint8Array, randomUUID, sha1, toBase64, toBinary, toHex, toText } from './platform.js';
 import type { Bytes, RecordHeaders } from './records.js';
 
@@ -19,7 +19,7 @@ export type Message = ({ value: Bytes | null; json?: never } | { json: unknown; 
   partition?: number | null;
   /** The message expires after this time. */
   ttlMs?: number | null;
-  /** Work queues deliver the message after this time. */
+  /** Work queues deliver the message after this time: less than `ttlMs`, and at most fifty years. */
   delayMs?: number | null;
 };
 
@@ -67,13 +67,10 @@ export function messageId(name: Bytes): string {
 
 const EMPTY_NAME_ID = messageId('');
 
-/** Gets the mistakes with which a message is accepted, and then probably lost. */
-export type Warn = (mistake: string) => void;
-
 /** Starts the span of a message, and adds its context to the headers. */
 export type Trace = (id: string, headers: WireHeaders) => void;
 
-export function encode(message: Message, expectEnd?: number, warn?: Warn, trace?: Trace): Encoded {
+export function encode(message: Message, expectEnd?: number, trace?: Trace): Encoded {
   check('a message', message, OBJECT);
   for (const name of Object.keys(message)) {
     if (MESSAGE_FIELDS.has(name)) continue;
@@ -83,7 +80,9 @@ export function encode(message: Message, expectEnd?: number, warn?: Warn, trace?
   const { key, headers, partition, ttlMs, delayMs } = message;
   const wire: WireMessage = { id: message.id ?? randomUUID() };
   check('`id`', wire.id, STRING);
-  if (wire.id === EMPTY_NAME_ID) warn?.('a message has the id of the empty name, and all such messages are duplicates; leave out `id`');
+  if (wire.id === EMPTY_NAME_ID) {
+    throw new TypeError('`id` is that of the empty name, so all such messages would be duplicates; pass messageId a name, or leave out `id`');
+  }
   const text = message.json === undefined ? undefined : toJson(message.json);
   if ((message.value === undefined) === (text === undefined)) {
     throw new TypeError('a message needs either `value` or `json`; `value: null` is a tombstone');
@@ -99,7 +98,7 @@ export function encode(message: Message, expectEnd?: number, warn?: Warn, trace?
     (wire.headers ??= {})['content-type'] = ['application/json'];
   }
   if (ttlMs !== undefined && ttlMs !== null) wire.ttl_ms = wholeMs('ttlMs', ttlMs);
-  if (delayMs !== undefined && delayMs !== null) addDelay(wire, wholeMs('delayMs', delayMs), warn);
+  if (delayMs !== undefined && delayMs !== null) addDelay(wire, wholeDelayMs(delayMs));
   if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), UINT32);
   if (expectEnd !== undefined) wire.expect_end = expectEnd;
   trace?.(wire.id, (wire.headers ??= {}));
@@ -108,16 +107,15 @@ export function encode(message: Message, expectEnd?: number, warn?: Warn, trace?
   return { id: wire.id, json: JSON.stringify(wire) };
 }
 
-function addDelay(wire: WireMessage, delayMs: number, warn: Warn | undefined): void {
+function addDelay(wire: WireMessage, delayMs: number): void {
   const headers = (wire.headers ??= {});
   const dueMicros = (Date.now() + delayMs) * 1000;
   headers['quorate-deliver-at'] = [String(dueMicros)];
-  if (delayMs > LIKELY_DELAY_MAX_MS) warn?.(UNLIKELY_DELAY);
 
   // The headers of a job bring its expiry along, unless `ttlMs` replaces that.
-  const expiresFirst = wire.ttl_ms === undefined ? Number(headers['quorate-expires']?.[0]) < dueMicros : wire.ttl_ms < delayMs;
+  const expiresFirst = wire.ttl_ms === undefined ? Number(headers['quorate-expires']?.[0]) <= dueMicros : wire.ttl_ms <= delayMs;
   if (expiresFirst) {
-    warn?.('a message expires before it is due; set `ttlMs` above `delayMs`, or remove the header quorate-expires');
+    throw new RangeError('the message would expire before it is due; set `ttlMs` above `delayMs`, or remove the header quorate-expires');
   }
 }
 

@@ -116,6 +116,9 @@ const MISSING = [
   ...['group', 'groupId', 'member', 'commit', 'autoCommit', 'sessionTimeoutMs', 'onAssigned', 'onRevoked'],
 ];
 
+/** A condition that is ignored would store what it was meant to prevent. */
+const isCondition = (name: string): boolean => /^expect/i.test(name);
+
 /** What to write instead of a name that is wrong where it stands, if that is known. */
 export function adviceFor(name: string): string | undefined {
   const plain = (word: string): string => word.replaceAll('_', '').toLowerCase();
@@ -124,8 +127,7 @@ export function adviceFor(name: string): string | undefined {
   if (MISSING.some(isSame)) return 'the Node package has no such option';
   const right =
     PLACES.flatMap(([, names]) => names).find(isSame) ?? Object.keys(OTHER_NAMES).find((own) => OTHER_NAMES[own]?.some(isSame));
-  // A condition that is ignored would store what it was meant to prevent.
-  if (right === undefined) return plain(name).startsWith('expect') ? adviceFor('expectEnd') : undefined;
+  if (right === undefined) return isCondition(name) ? adviceFor('expectEnd') : undefined;
   const places = PLACES.flatMap(([place, names]) => (names.includes(right) ? [place] : []));
   return `use \`${right}\` in ${places.join(', or in ')}`;
 }
@@ -147,7 +149,9 @@ export function checkOptions<Options extends object>(
   check(`the options of ${place}`, given, OBJECT);
   const [kinds, values]: [Record<string, Kind>, Record<string, unknown>] = [OPTIONS[place], given];
   for (const name in values) {
-    if (Object.hasOwn(kinds, name) || (values[name] ?? undefined) === undefined) continue;
+    // In `expectNewest: record?.offset`, a missing value is a condition too.
+    const isSet = (values[name] ?? undefined) !== undefined || isCondition(name);
+    if (Object.hasOwn(kinds, name) || !isSet) continue;
     const advice = ADVICE_AT[place]?.[name] ?? adviceFor(name);
     if (advice) throw new TypeError(`\`${name}\` is no option of ${place}; ${advice}`);
     onUnknown(`\`${name}\` is no option of ${place}, and is ignored; the options are ${Object.keys(kinds).join(', ')}`);
@@ -174,9 +178,14 @@ export function wholeMs(name: string, ms: number): number {
   throw new RangeError(`${name} is ${ms}; it must be from 0 to ${DURATION_MAX_MS}`);
 }
 
-/** Ten years. A longer delay was meant as a time. */
-export const LIKELY_DELAY_MAX_MS = DURATION_MAX_MS / 10;
-export const UNLIKELY_DELAY = 'a delay is longer than ten years; if `delayMs` is a Unix time, subtract Date.now()';
+/** Fifty years. A Unix time that is mistaken for a delay gives more. */
+const DELAY_MAX_MS = DURATION_MAX_MS / 2;
+
+export function wholeDelayMs(ms: number): number {
+  const whole = wholeMs('delayMs', ms);
+  if (whole <= DELAY_MAX_MS) return whole;
+  throw new RangeError(`delayMs is ${ms}, which is more than fifty years; if it is a Unix time, subtract Date.now()`);
+}
 
 /** The path of a topic or group. */
 export function pathOf(kind: 'topic' | 'group', name: string): string {

@@ -1,9 +1,8 @@
 import { onAbort } from './aborts.js';
 import { QuorateError } from './errors.js';
 import type { Gateways } from './gateways.js';
-import { IdWarnings } from './id-warnings.js';
 import { LoopTimer } from './loop-timer.js';
-import { encode, type Message, type Trace, type Warn } from './message.js';
+import { encode, type Message, type Trace } from './message.js';
 import type { OpenCalls } from './open-calls.js';
 import { type OrNull, pathOf } from './options.js';
 import { captureCaller } from './platform.js';
@@ -44,43 +43,43 @@ export class Publisher {
   /** By the paths of their requests. A queue exists while it has messages. */
   readonly #queues = new Map<string, TopicQueue>();
   readonly #turns = new Turns();
-  readonly #warnings: IdWarnings;
-  readonly #warn: Warn = (mistake) => this.gateways.warnOnce(mistake);
 
   constructor(
     private readonly gateways: Gateways,
     private readonly calls: OpenCalls,
-  ) {
-    this.#warnings = new IdWarnings(gateways);
-  }
+  ) {}
 
   publish(topic: string, given: Message | Message[], options: OrNull<PublishOptions> | undefined): Promise<unknown> {
     return this.#track(topic, (resolve, reject, trace) => {
       const { ack, signal }: PublishOptions = options === undefined ? {} : this.gateways.options<PublishOptions>('publish', options);
-      const call = new PublishCall(given, resolve, reject, this.#warn, trace);
-      if (Array.isArray(given) && given.some(({ id }) => id)) this.#warnings.checkDistinct(topic, call.entries);
+      const call = new PublishCall(given, resolve, reject, trace);
+      if (Array.isArray(given) && given.some(({ id }) => id)) this.#checkDistinct(topic, call.entries);
       this.#start(call, topic, ack, signal);
     });
   }
 
   async publishAtomic(topic: string, messages: Message[], options: OrNull<AtomicOptions> | undefined): Promise<Receipt[]> {
-    let isPlacedById = false as boolean;
-    const receipts = (await this.#track(topic, (resolve, reject, trace) => {
+    return (await this.#track(topic, (resolve, reject, trace) => {
       const { ack, signal, expectEnd } = this.gateways.options<AtomicOptions>('publishAtomic', options);
       if (!Array.isArray(messages) || messages.length === 0) throw new TypeError('an atomic batch must be an array of at least one message');
-      const call = new PublishCall(messages, resolve, reject, this.#warn, trace, expectEnd);
+      const call = new PublishCall(messages, resolve, reject, trace, expectEnd);
       // With random ids for the others, a repetition would not be a duplicate.
       if (new Set(messages.map(({ id }) => typeof id === 'string')).size > 1) {
         throw new TypeError('either all messages of an atomic batch have an `id`, or none');
       }
       const placed = messages.findIndex(({ key, partition }) => (key ?? partition ?? null) !== null);
       call.atomicWith = call.entries[Math.max(placed, 0)];
-      isPlacedById = placed < 0 && typeof messages[1]?.id === 'string';
       this.#start(call, topic, ack, signal);
     })) as Receipt[];
+  }
 
-    if (isPlacedById) await this.#warnings.checkPartitions(topic, receipts);
-    return receipts;
+  /** Only a warning, because a source that repeats an event may give it another time or trace. */
+  #checkDistinct(topic: string, messages: Entry[]): void {
+    const byId = new Map(messages.map(({ id, json }) => [id, json]));
+    if (messages.every(({ id, json }) => byId.get(id) === json)) return;
+
+    const loss = 'different messages of one call have the same id, and a partition stores only the first';
+    this.gateways.warnOnce(`publishing to ${topic}: ${loss}; give each its own, as with job.resultIdOf(number)`);
   }
 
   #track(topic: string, start: (resolve: (result: unknown) => void, reject: (error: unknown) => void, trace?: Trace) => void): Promise<unknown> {
@@ -121,12 +120,11 @@ class PublishCall implements Sender {
     given: Message | Message[],
     readonly resolve: (receipts: unknown) => void,
     private readonly reject: (error: unknown) => void,
-    warn: Warn,
     trace: Trace | undefined,
     expectEnd?: number,
   ) {
     const entryOf = (message: Message, at: number): Entry => {
-      const { id, json } = encode(message, at === 0 ? expectEnd : undefined, warn, trace);
+      const { id, json } = encode(message, at === 0 ? expectEnd : undefined, trace);
       return { id, json, sender: this, receipt: undefined, undecided: 0 };
     };
     this.#isArray = Array.isArray(given);

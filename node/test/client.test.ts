@@ -397,7 +397,7 @@ test('headers may be pairs, and forwarded ones replace none of the client', asyn
   await client.createTopic('paired');
   const forwarded = { 'quorate-expires': '1', 'quorate-deliver-at': '1' };
   const given: Message['headers'][] = [new Map([['a', 'b']]), new Headers({ a: 'b' }), [['a', 'b'], ['a', null]]];
-  await client.publish('paired', [...given.map((headers) => ({ value: '', headers })), { value: '', headers: forwarded, ttlMs: 1e6, delayMs: 1e6 }]);
+  await client.publish('paired', [...given.map((headers) => ({ value: '', headers })), { value: '', headers: forwarded, ttlMs: 2e6, delayMs: 1e6 }]);
   const headers = (await take(4, client.subscribe('paired', { from: 'earliest' }))).map(({ headers }) => headers);
   assert.deepEqual(Object.values(headers.pop() ?? {}).map((time) => Number(time) > Date.now() * 1000), [true, true]);
   assert.deepEqual(headers, [{ a: 'b' }, { a: 'b' }, { a: ['b', null] }]);
@@ -813,23 +813,32 @@ test('returned Retry and Reject count as thrown', async () => {
   assert.equal(new Retry(60_000).delayMs, 60_000);
 });
 
-test('message that would be lost gets one warning', async (t) => {
-  const { url } = await standIn(t, (_, response) => response.end(JSON.stringify({ results: [RECEIPT] })));
-  const tenYearsMs = 3_650 * 86_400_000;
-  const cases: [object, RegExp][] = [
-    [{ delayMs: tenYearsMs, ttlMs: tenYearsMs }, /^$/],
-    [{ delayMs: tenYearsMs + 1 }, /^a delay is longer.*$/],
-    [{ delayMs: 2, ttlMs: 1 }, /^a message expires before.*$/],
-    [{ delayMs: 1_000, headers: { 'quorate-expires': `${Date.now()}000` } }, /^a message expires before.*$/],
-    [{ id: messageId('') }, /^a message has the id of the empty name.*$/],
+test('message that would be lost is refused, and not sent', async (t) => {
+  let requests = 0;
+  const { url } = await standIn(t, (_, response) => {
+    requests++;
+    response.end(JSON.stringify({ results: [RECEIPT] }));
+  });
+  const sender = connect({ gateways: [url] });
+  const fiftyYearsMs = 50 * 365 * 86_400_000;
+  const mistakes: [object, RegExp][] = [
+    [{ delayMs: fiftyYearsMs + 1 }, /more than fifty years/],
+    [{ delayMs: 2, ttlMs: 2 }, /would expire before it is due/],
+    [{ delayMs: 1_000, headers: { 'quorate-expires': `${Date.now()}000` } }, /would expire before it is due/],
+    [{ id: messageId('') }, /that of the empty name/],
   ];
 
-  for (const [fields, expected] of cases) {
-    const warnings: string[] = [];
-    const sender = connect({ gateways: [url], onWarning: ({ message }) => warnings.push(message) });
-    for (const json of numbers(2)) await sender.publish('t', { json, ...fields });
-    assert.match(warnings.join('\n'), expected);
+  for (const [fields, expected] of mistakes) {
+    await assert.rejects(sender.publish('t', [{ json: 0 }, { json: 1, ...fields }]), expected);
+    await assert.rejects(sender.publishAtomic('t', [{ json: 1, ...fields }]), expected);
   }
+  for (const expectNewest of [undefined, null]) {
+    await assert.rejects(sender.publish('t', { json: 1 }, { expectNewest } as never), /has no such option/);
+  }
+  assert.throws(() => new Retry(Date.now()), /more than fifty years/);
+  assert.equal(requests, 0);
+
+  await sender.publish('t', { json: 1, delayMs: fiftyYearsMs, ttlMs: fiftyYearsMs + 1 });
 });
 
 test('flush waits for earlier calls, and throws their failure', async (t) => {
@@ -964,19 +973,13 @@ test('results have numbered ids, and a shared id gets a warning', async () => {
   assert.match(warnings.join('\n'), /^publishing to numbered: different messages .*$/);
 });
 
-test('atomic batch without a key warns with several partitions', async (t) => {
-  const { url } = await standIn(t, ({ method, url = '' }, response) => {
-    if (method === 'GET' && url.includes('silent')) return;
-    response.end(JSON.stringify({ results: [RECEIPT, RECEIPT], partitions: url.includes('single') ? 1 : 2 }));
-  });
-  const warnings: string[] = [];
-  const sender = connect({ gateways: [url], onWarning: ({ message }) => warnings.push(message) });
+test('atomic batch with named ids needs a key in a topic with several partitions', async () => {
+  await createTopic('several', { partitions: 2 });
+  const named = ['a', 'b'].map((value) => ({ value, id: messageId(value) }));
 
-  for (const topic of ['single', 'silent', 'keyed', 'several']) {
-    await sender.publishAtomic(topic, ['a', 'b'].map((value) => ({ value, id: messageId(value), key: topic === 'keyed' ? 'k' : null })));
-  }
-
-  assert.match(warnings.join('\n'), /^publishing to several: an atomic batch .*$/);
+  await assert.rejects(client.publishAtomic('several', named), { outcome: 'not_applied', message: /give it a key/ });
+  await client.publishAtomic('several', named.map((message) => ({ ...message, key: 'k' })));
+  await client.publishAtomic('several', [{ value: 'c' }, { value: 'd' }]);
 });
 
 test('old gateway is named, and a throttled answer is repeated', async (t) => {
@@ -1257,6 +1260,21 @@ test('first example of the guide runs and exits', async () => {
   const variables = { QUORATE_GATEWAY_URL: gateways.join(), QUORATE_GATEWAY_TOKEN_FILE: tokenFile, QUORATE_CLIENT__CA_PEM: ca.toString() };
   const ran = await promisify(execFile)(process.execPath, [file.pathname], { env: { ...environment, ...variables } });
   assert.deepEqual(ran, { stdout: output, stderr: '' });
+});
+
+test('program that ends waits for its messages, and fails if one is lost', async (t) => {
+  const { url } = await standIn(t, (request, response) => {
+    if (request.url?.includes('stored')) response.end(JSON.stringify({ results: [RECEIPT] }));
+  });
+  const env = { ...environment, QUORATE_GATEWAY_URL: url, QUORATE_GATEWAY_TOKEN_FILE: tokenFile, QUORATE_CLIENT__CA_PEM: ca.toString() };
+  const publish = (topic: string, timeoutMs: number): Promise<{ stdout: string }> => {
+    const program = `import { Client } from '${import.meta.resolve('quorate')}';
+      new Client({ timeoutMs: ${timeoutMs} }).publish('${topic}', { value: '' }).then(() => console.log('receipt'));`;
+    return promisify(execFile)(process.execPath, ['--input-type=module', '--eval', program], { env });
+  };
+
+  assert.equal((await publish('stored', 120_000)).stdout, 'receipt\n');
+  await assert.rejects(publish('unanswered', 300), { code: 1, stderr: /PublishError/ });
 });
 
 test('the option gateways replaces the variable', (t) => {
