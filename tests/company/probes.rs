@@ -193,7 +193,13 @@ impl<'a> Probes<'a> {
         let partitions = self.topic.partitions;
         let mut publisher = Publisher::open(&client, &self.topic, partitions).await;
         publisher.publish(partitions, SMALL_BYTES).await;
-        let reading = || client.read(self.topic.name).last(1).into_future();
+        let reading = || {
+            client
+                .read(self.topic.name)
+                .partition(0)
+                .last(1)
+                .into_future()
+        };
         service.tally.repeat("a new client's read", reading).await;
         // Closing is not part of the measured time.
         tokio::spawn(async move { service.close(client).await });

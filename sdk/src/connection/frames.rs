@@ -370,6 +370,7 @@ const KNOWN: &[Kind] = &[
     Kind::PROGRESS,
     Kind::GAP,
     Kind::TIME_MARK,
+    Kind::COMPACTION,
     Kind::END,
     Kind::READ_END,
     Kind::GROUP_JOINED,

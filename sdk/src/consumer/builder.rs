@@ -82,13 +82,13 @@ impl Subscribe {
         self
     }
 
-    /// Resumes at these offsets, and subscribes to their partitions: see
-    /// [`Subscription::position`].
+    /// Resumes at these offsets: see [`Subscription::position`].
     ///
-    /// Offsets that an application collects from records do not include partitions that had no
-    /// record yet. To follow those too, call [`Self::partitions`] after this method, with all
-    /// numbers or with none for all partitions, and set their start with [`Self::from`]. Or store a
-    /// [`Position`], which has an offset for each partition.
+    /// Offsets that an application collects from records lack the partitions that had no record
+    /// yet, and stored ones lack those that were added since. The subscription is then refused. So
+    /// call [`Self::partitions`] after this method, with the numbers to follow or with none for all
+    /// partitions, and set the start of the others with [`Self::from`]. Or store a [`Position`],
+    /// which knows its partitions.
     pub fn resume(mut self, position: BTreeMap<PartitionId, Offset>) -> Self {
         if self.options.partitions.is_empty() {
             self.chosen_by = PartitionChoice::Offsets;
@@ -267,7 +267,7 @@ impl Subscribe {
             let message = format!("there is no partition {missing} of `{}`", self.topic);
             return Err(Error::new(ErrorCode::UNKNOWN_PARTITION, message));
         }
-        self.warn_if_partitions_missing(topic, &partitions);
+        self.check_offsets_cover(topic, &partitions)?;
         let options = self.options.clone();
         let mut subscription =
             Subscription::new(Arc::clone(&self.handle), topic, &partitions, options);
@@ -277,29 +277,25 @@ impl Subscribe {
 }
 
 impl Subscribe {
-    /// A position that omits a partition is usually a mistake that loses records.
-    fn warn_if_partitions_missing(&self, topic: &TopicInfo, followed: &[PartitionId]) {
-        let name = self.topic.as_str();
+    /// Refuses offsets that leave out partitions, unless the program has chosen that.
+    fn check_offsets_cover(&self, topic: &TopicInfo, followed: &[PartitionId]) -> Result<()> {
         let all = topic.partitions.len();
-        if self.chosen_by == PartitionChoice::Program {
-            return;
+        if self.chosen_by == PartitionChoice::Program || followed.len() == all {
+            return Ok(());
         }
-        if self.options.positions.is_empty() {
-            let from = self.options.from;
-            tracing::warn!(
-                topic = name,
-                ?from,
-                "the position to resume from is empty: every partition starts at `from`"
-            );
-        } else if followed.len() < all {
-            tracing::warn!(
-                topic = name,
-                ?followed,
-                partitions = all,
-                "the position to resume from has no offset for the other partitions: they are not \
-                 followed; name them with `partitions`, or resume from a `quorate::Position`"
-            );
+        let issued = self.handle.issued_positions.lock();
+        if issued.is_of_chosen_partitions(&self.topic, &self.options.positions) {
+            return Ok(());
         }
+
+        let message = format!(
+            "the offsets to resume at cover {} of the {all} partitions of `{}`",
+            followed.len(),
+            self.topic
+        );
+        Err(Error::invalid(message).with_help(
+            "name the partitions to follow with `partitions`, or resume at a `quorate::Position`",
+        ))
     }
 }
 

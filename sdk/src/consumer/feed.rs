@@ -11,7 +11,8 @@
 //! * While a stream is open, `progress.next` is known and never falls; each frame is checked for
 //!   that. So offsets in the queue strictly increase. Only `on_truncated` can move a feed back,
 //!   when the log ends before its position.
-//! * Missing records are queued as a gap in their place, unless the filter has left them out.
+//! * Missing records are queued as a gap in their place, unless the filter has left them out, or
+//!   compaction has removed them and the reader has missed no tombstone.
 //! * Credit is a total of one stream, and is granted as the prefetch allows.
 //! * Unless the feed is cancelled, its last item is `Done` or `Failed`.
 
@@ -45,6 +46,7 @@ use crate::consumer::feed_progress::{FeedProgress, NEVER};
 use crate::consumer::filter::{ReceivedRecords, push_matching};
 use crate::consumer::page_memory::ArrivingPage;
 use crate::consumer::queue::{PartitionQueue, QueueItem};
+use crate::consumer::tombstones::ExpiredTombstones;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::{Event, QuotaLimit};
@@ -78,6 +80,7 @@ pub(super) struct Feed {
     pub(super) marks_within: Duration,
     pub(super) progress: FeedProgress,
     pub(super) backlog: BacklogWatch,
+    pub(super) tombstones: ExpiredTombstones,
 }
 
 impl Feed {
@@ -587,6 +590,10 @@ impl Feed {
                 self.queue.note_mark(mark.time);
                 Ok(())
             }
+            Kind::COMPACTION => {
+                self.tombstones.note(frame.decode()?);
+                Ok(())
+            }
             Kind::GAP => {
                 let gap: GapFrame = frame.decode()?;
                 match gap.reason {
@@ -692,7 +699,8 @@ impl Feed {
         self.progress.next = Some(gap.to);
     }
 
-    /// Moves past records that the broker left out because they do not match the filter.
+    /// Moves past records that the broker left out because they do not match the filter, or because
+    /// compaction has removed them.
     fn skip(&mut self, gap: &GapFrame) {
         let next = self.progress.next.unwrap_or(gap.from);
         if gap.to <= next {
@@ -702,7 +710,13 @@ impl Feed {
             self.missing(next, gap.from, GapReason::Unexplained);
         }
         self.queue.committed(gap.to);
-        self.queue.skip_to(gap.to.min(self.progress.until));
+        let from = next.max(gap.from);
+        let to = gap.to.min(self.progress.until);
+        if from < to && self.tombstones.take_gap(from) {
+            self.missing(from, to, GapReason::Retention);
+        } else {
+            self.queue.skip_to(to);
+        }
         self.progress.next = Some(gap.to);
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorate_protocol::{PartitionId, TopicId};
+use quorate_protocol::{Offset, PartitionId, TopicId};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -23,6 +23,7 @@ use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::{PartitionQueue, QueueItem, SubscriptionSignals};
 use crate::consumer::record_ref::{RecordRef, visit_records};
 use crate::consumer::time_slice::TimeSlice;
+use crate::consumer::tombstones::ExpiredTombstones;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::Start;
@@ -109,6 +110,11 @@ impl MergedPartitions {
             marks_within: self.options.ordered_within,
             progress: FeedProgress::default(),
             backlog: BacklogWatch::default(),
+            tombstones: match start {
+                // An offset does not say when its reader began.
+                Start::Offset(next) => ExpiredTombstones::resumed(Offset::new(next), Offset::ZERO),
+                _ => ExpiredTombstones::default(),
+            },
         };
         let (started, starting) = oneshot::channel();
         let fed = Arc::clone(&queue);
@@ -131,14 +137,6 @@ impl MergedPartitions {
         self.readers
             .extract_if(.., |reader| reader.is_done())
             .collect()
-    }
-
-    /// Ends all feeds, and drops what was received and not returned.
-    pub(super) fn restart(&mut self) {
-        let audience = *self.signals.audience.borrow();
-        let mut options = self.options.clone();
-        options.audience = audience;
-        *self = Self::new(&self.core, options);
     }
 
     /// Ends the subscription.
@@ -256,6 +254,11 @@ impl MergedPartitions {
 
     pub(super) fn is_over(&self) -> bool {
         self.readers.iter().all(PartitionReader::is_done)
+    }
+
+    /// Whether a partition has ended with an error, and the program has been given that error.
+    pub(super) fn has_returned_failure(&self) -> bool {
+        self.errors.is_empty() && self.readers.iter().any(PartitionReader::has_failed)
     }
 
     /// The next record or error that can be returned now.

@@ -20,6 +20,7 @@ mod queue;
 mod record_ref;
 pub(crate) mod table;
 pub(crate) mod time_slice;
+mod tombstones;
 mod topics;
 
 pub(crate) use decode::{BatchReader, RecordOrigin};
@@ -49,6 +50,7 @@ use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
 use crate::consumer::merged::{FollowedTopic, MergedPartitions};
 use crate::error::{Error, Result};
+use crate::position::issued_positions::IssuedPosition;
 use crate::position::{End, Start};
 use crate::record::Record;
 use crate::runtime::timers::Timers;
@@ -202,8 +204,9 @@ impl Subscription {
     ///
     /// # Errors
     /// An item is an error if records are missing at this place ([`crate::ErrorKind::Gap`]; the
-    /// subscription continues), or if a partition cannot be read any further. It also continues
-    /// after the error for records that cannot be decoded.
+    /// subscription continues), or if a partition cannot be read any further, which ends the
+    /// subscription in all partitions. It also continues after the error for records that cannot be
+    /// decoded.
     pub async fn next(&mut self) -> Option<Result<Record>> {
         if !self.merged.slice.is_used_up()
             && let Some(item) = self.merged.next_in_batch()
@@ -275,8 +278,13 @@ impl Subscription {
             next.entry(partition)
                 .and_modify(|next| *next = from.min(*next));
         }
+        let position = IssuedPosition {
+            topic: self.topic.id,
+            next: next.clone(),
+            has_chosen_partitions: !self.merged.options.partitions.is_empty(),
+        };
         let mut issued = self.handle.issued_positions.lock();
-        issued.note(&self.topic.name, self.topic.id, next.clone());
+        issued.note(&self.topic.name, position);
         next
     }
 
@@ -331,14 +339,13 @@ impl Subscription {
     /// A partition refused the new start: then all partitions continue where they were. Or one did
     /// not answer within `client.request_timeout_ms`: then the outcome is unknown, and the client
     /// goes on asking for the new position. If a partition refuses it later, [`Self::next`] returns
-    /// that error, and the partition delivers nothing until the next `seek`.
+    /// that error, and the subscription has ended until the next `seek`.
     pub async fn seek(&mut self, start: Start) -> Result<()> {
         if self.merged.cancelled().is_none() {
             return Err(Error::closed("subscription"));
         }
-        let (earlier_start, earlier_offsets) = (self.merged.options.from, self.known_position());
 
-        self.restart_at(start, BTreeMap::new());
+        let earlier = self.restart_at(start);
         match self.wait_until_accepted().await {
             Err(late) if late.code() == ErrorCode::TIMEOUT => {
                 Err(late.with_outcome(Outcome::Unknown).with_help(
@@ -347,35 +354,27 @@ impl Subscription {
                 ))
             }
             Err(refusal) => {
-                self.restart_at(earlier_start, earlier_offsets);
+                self.merged = earlier;
                 Err(refusal)
             }
             Ok(()) => Ok(()),
         }
     }
 
-    /// Leaves out the partitions whose start no broker has resolved yet.
-    fn known_position(&self) -> BTreeMap<PartitionId, Offset> {
-        let mut known = self.merged.options.positions.clone();
-        let position = self.position();
-        let started = self.merged.readers.iter();
-        let started = started.filter(|reader| reader.position().is_some());
-        known.extend(started.filter_map(|reader| {
-            let id = reader.queue.id;
-            Some((id, *position.get(&id)?))
-        }));
-        known
-    }
+    /// Follows the same partitions from another start. Returns the earlier feeds, which run until
+    /// they are dropped.
+    fn restart_at(&mut self, start: Start) -> MergedPartitions {
+        let mut options = self.merged.options.clone();
+        options.from = start;
+        options.positions.clear();
+        options.audience = *self.merged.signals.audience.borrow();
+        let restarted = MergedPartitions::new(&self.handle.core, options);
+        let earlier = std::mem::replace(&mut self.merged, restarted);
 
-    /// `start` applies to the partitions that `offsets` lacks.
-    fn restart_at(&mut self, start: Start, offsets: BTreeMap<PartitionId, Offset>) {
-        self.merged.options.from = start;
-        self.merged.options.positions = offsets;
-
-        let readers = self.merged.readers.iter();
+        let readers = earlier.readers.iter();
         let partitions: Vec<_> = readers.map(|reader| reader.queue.id).collect();
-        self.merged.restart();
         self.follow(&partitions);
+        earlier
     }
 
     /// Ends the subscription. Records that were received and not returned are dropped. May be
@@ -387,6 +386,10 @@ impl Subscription {
 
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
         ready!(self.merged.slice.poll_proceed(cx));
+        // A program that reads on would take the other partitions for the whole topic.
+        if self.merged.has_returned_failure() {
+            return Poll::Ready(None);
+        }
         if let Some(item) = self.merged.try_record() {
             return Poll::Ready(Some(item));
         }

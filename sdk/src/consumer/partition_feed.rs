@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    EndPosition, Offset, PartitionId, Start as WireStart, StartPosition, TopicId, Until,
+    Compaction, EndPosition, Offset, PartitionId, Start as WireStart, StartPosition, TopicId, Until,
 };
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -15,6 +15,7 @@ use crate::consumer::feed_progress::FeedProgress;
 use crate::consumer::partition_reader::{NextRecord, PartitionReader};
 use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::{PartitionQueue, SubscriptionSignals};
+use crate::consumer::tombstones::ExpiredTombstones;
 use crate::core::Core;
 
 /// The partition to follow.
@@ -30,6 +31,8 @@ pub(crate) struct FollowedPartition {
 pub(crate) struct PartitionFeed {
     reader: PartitionReader,
     next: Offset,
+    /// What compaction had removed when the group began.
+    pub(crate) compaction: Compaction,
     _cancel: DropGuard,
 }
 
@@ -40,6 +43,7 @@ impl PartitionFeed {
         core: &Arc<Core>,
         followed: FollowedPartition,
         next: Offset,
+        compaction: Compaction,
         signals: &Arc<SubscriptionSignals>,
         prefetch: &Prefetch,
     ) -> Self {
@@ -63,6 +67,7 @@ impl PartitionFeed {
             marks_within: Duration::ZERO,
             progress: FeedProgress::default(),
             backlog: BacklogWatch::default(),
+            tombstones: ExpiredTombstones::resumed(next, compaction.values_end),
         };
         let cancel = CancellationToken::new();
         // A failure is the last item of the queue.
@@ -71,6 +76,7 @@ impl PartitionFeed {
         Self {
             reader: PartitionReader::new(queue, topic, topic_id),
             next,
+            compaction,
             _cancel: cancel.drop_guard(),
         }
     }

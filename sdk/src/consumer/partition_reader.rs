@@ -27,8 +27,8 @@ pub(super) struct PartitionReader {
     /// How expired records are handled; `None`: they are returned unchanged.
     pub(super) expiry: Option<Expiry>,
     done: bool,
-    /// Whether it has ended because the client may not consume the topic.
-    pub(super) is_refused: bool,
+    /// The code of the error with which it has ended.
+    failure: Option<ErrorCode>,
     /// Whether the prefetch knows the partition as blocked.
     is_blocked: bool,
     /// Whether the current batch, decompressed, exceeds the partition's part of the prefetch.
@@ -58,7 +58,7 @@ impl PartitionReader {
             late: false,
             expiry: None,
             done: false,
-            is_refused: false,
+            failure: None,
             is_blocked: false,
             is_oversized: false,
         }
@@ -112,7 +112,7 @@ impl PartitionReader {
             Some(QueueItem::Done) => self.done = true,
             Some(QueueItem::Failed(error)) => {
                 self.done = true;
-                self.is_refused = error.code() == ErrorCode::AUTHORIZATION_FAILED;
+                self.failure = Some(error.code());
                 return Some(error_item(error));
             }
             Some(QueueItem::Skipped(next)) => self.position = Some(next),
@@ -217,6 +217,15 @@ impl PartitionReader {
     /// Whether the end is reached.
     pub(super) fn is_done(&self) -> bool {
         self.done
+    }
+
+    pub(super) const fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    /// Whether it has ended because the client may not consume the topic.
+    pub(super) fn is_refused(&self) -> bool {
+        self.failure == Some(ErrorCode::AUTHORIZATION_FAILED)
     }
 
     /// The offset of the next record. None until a broker has accepted the subscription.

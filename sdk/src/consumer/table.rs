@@ -125,8 +125,8 @@ impl Table {
 /// Reads a compacted topic into memory when awaited, and follows it afterwards.
 ///
 /// Waits until everything that was acknowledged before is in the table. The memory grows with the
-/// number of keys. Fails if the topic does not exist or is not compacted. The future may be dropped
-/// at any time.
+/// number of keys. Fails if the topic does not exist or is not compacted, and with a gap if reading
+/// takes so long that tombstones expire meanwhile. The future may be dropped at any time.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct OpenTable {
@@ -210,7 +210,6 @@ impl TableInner {
             tokio::select! {
                 biased;
                 next = subscription.next() => match next {
-                    Some(Err(error)) if error.gap().is_some() => {}
                     Some(record) => insert(&mut records, &record?),
                     None => return Err(Error::closed("subscription")),
                 },

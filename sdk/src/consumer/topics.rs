@@ -180,7 +180,7 @@ pub struct TopicsSubscription {
     seen: Option<u64>,
     /// Whether more partitions match than one subscription may have.
     is_full: bool,
-    /// Whether the last partition that was left has failed. The subscription then ends.
+    /// Whether the error of a partition has been returned. The subscription then ends.
     has_failed: bool,
     _followed: FollowedPatterns,
 }
@@ -392,7 +392,7 @@ impl TopicsSubscription {
             .merged
             .take_done()
             .iter()
-            .filter(|reader| reader.is_refused)
+            .filter(|reader| reader.is_refused())
         {
             let followed = self.topics.get_mut(&reader.topic_id());
             let Some(known) = followed.and_then(|topic| topic.get_mut(&reader.queue.id)) else {
@@ -422,7 +422,7 @@ impl TopicsSubscription {
             .merged
             .readers
             .iter()
-            .filter(|reader| reader.is_refused);
+            .filter(|reader| reader.is_refused());
         let is_incomplete = self.merged.options.until != End::Never
             && refused.any(|reader| reader.position().is_some());
         self.remove_done();
@@ -436,11 +436,14 @@ impl TopicsSubscription {
     }
 
     fn is_over(&self) -> bool {
-        (self.has_failed || self.merged.options.until != End::Never) && self.merged.is_over()
+        self.merged.options.until != End::Never && self.merged.is_over()
     }
 
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
         ready!(self.merged.slice.poll_proceed(cx));
+        if self.has_failed {
+            return Poll::Ready(None);
+        }
         if let Some(item) = self.merged.next_in_batch() {
             return Poll::Ready(Some(item));
         }
@@ -455,10 +458,11 @@ impl TopicsSubscription {
             };
             match &item {
                 Some(Err(error)) if self.leaves(error) => continue,
-                Some(item) => {
-                    self.has_failed = item.is_err() && !self.is_full && self.merged.is_over()
+                Some(Err(_)) => {
+                    let is_none_left = !self.is_full && self.merged.is_over();
+                    self.has_failed = is_none_left || self.merged.has_returned_failure();
                 }
-                None => {}
+                Some(Ok(_)) | None => {}
             }
             return Poll::Ready(item);
         }

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{
-    Announce, Assign, AssignDetails, Backoffs, BrokerId, ErrorCode, GroupOrder, GroupSettings,
-    Inherited, MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects, Term,
-    TopicPatterns,
+    Announce, Assign, AssignDetails, Backoffs, BrokerId, Compaction, ErrorCode, GroupOrder,
+    GroupSettings, Inherited, MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects,
+    Term, TopicPatterns,
 };
 use tokio::sync::watch;
 
@@ -117,7 +117,8 @@ impl Assigned {
         for (key, owned) in &mut state.partitions {
             if let PartitionSource::Followed(feed) = &mut owned.source {
                 let position = settings.priority.then_some(owned.position);
-                *feed = self.follow(*key, &owned.topic, feed.position(), position);
+                let next = feed.position();
+                *feed = self.follow(*key, &owned.topic, next, feed.compaction, position);
             }
         }
     }
@@ -235,6 +236,10 @@ impl Assigned {
 
     /// A broker assigns a partition that it leads in this term. After an error, the member must
     /// rejoin this broker.
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "one for each frame of an assignment"
+    )]
     pub(super) fn assign(
         &self,
         broker: BrokerId,
@@ -243,6 +248,7 @@ impl Assigned {
         details: &[AssignDetails],
         suspects: &[Suspects],
         backoffs: &[Backoffs],
+        compaction: Compaction,
     ) -> Result<()> {
         let now = self.core.clock.monotonic();
         let key = (assign.topic, assign.partition);
@@ -281,7 +287,13 @@ impl Assigned {
             let source = match state.rules.order {
                 GroupOrder::Partition => {
                     let position = state.has_priority.then(|| state.priority.position(&topic));
-                    PartitionSource::Followed(self.follow(key, &topic, assign.next, position))
+                    PartitionSource::Followed(self.follow(
+                        key,
+                        &topic,
+                        assign.next,
+                        compaction,
+                        position,
+                    ))
                 }
                 _ => PartitionSource::Leased(LeasedRecords::new(
                     &topic,
@@ -328,6 +340,7 @@ impl Assigned {
         (topic_id, partition): PartitionKey,
         topic: &Arc<str>,
         next: Offset,
+        compaction: Compaction,
         position: Option<usize>,
     ) -> PartitionFeed {
         let own = position.and_then(|position| self.prefetch_by_position.get(position));
@@ -337,7 +350,14 @@ impl Assigned {
             topic_id,
             partition,
         };
-        PartitionFeed::start(&self.core, followed, next, &self.signals, prefetch)
+        PartitionFeed::start(
+            &self.core,
+            followed,
+            next,
+            compaction,
+            &self.signals,
+            prefetch,
+        )
     }
 
     pub(super) fn key_of(

@@ -24,11 +24,11 @@ use std::time::Duration;
 
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Demand, End,
-    ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
-    Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker, PartitionId, Ping, Pong,
-    ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term, Text,
-    TopicId, Unassign,
+    Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Compaction,
+    Demand, End, ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams,
+    GroupSettings, Kind, Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker,
+    PartitionId, Ping, Pong, ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen,
+    StreamType, Suspects, Term, Text, TopicId, Unassign,
 };
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -105,6 +105,7 @@ struct Schedule {
     details: Vec<AssignDetails>,
     suspects: Vec<Suspects>,
     backoffs: Vec<Backoffs>,
+    compaction: Compaction,
     /// What has come before the next LoansAnswered frame.
     failures: Vec<LentRecord>,
     broker_name: Arc<str>,
@@ -296,6 +297,7 @@ impl MemberStream {
             details: Vec::new(),
             suspects: Vec::new(),
             backoffs: Vec::new(),
+            compaction: Compaction::default(),
             failures: Vec::new(),
             demand: None,
             state: MemberState::default(),
@@ -515,10 +517,12 @@ impl MemberStream {
                     &details,
                     &suspects,
                     &backoffs,
+                    take(&mut schedule.compaction),
                 )?;
             }
             Kind::ASSIGN_DETAILS => schedule.details.push(frame.decode()?),
             Kind::BACKOFFS => schedule.backoffs.push(frame.decode()?),
+            Kind::COMPACTION => schedule.compaction = frame.decode()?,
             Kind::SUSPECTS => schedule.suspects.push(frame.decode()?),
             Kind::RECALL => {
                 let Recall { assignment } = frame.decode()?;

@@ -339,6 +339,8 @@ async fn position_resumes_partitions_that_had_no_record() {
     let resumed = client.subscribe("orders").resume_at(stored);
     let mut resumed = resumed.await.unwrap();
     assert_eq!(numbers(&mut resumed, 1).await, [2]);
+    let refused = client.subscribe("orders").resume(offsets.clone()).await;
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::InvalidArgument);
     // The offsets include one partition, and the program names the others.
     let named = client.subscribe("orders").partitions([0, 1, 2]);
     let named = named.from(Start::Earliest).resume(offsets);

@@ -63,6 +63,8 @@ async fn subscription_goes_on_after_a_refused_seek() {
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     let mut orders = subscribe.until(End::Tail).await.unwrap();
     let mut read = BTreeMap::<u32, Vec<u64>>::new();
+    let after_the_end = Message::new("later").partition(0);
+    client.publish("orders", after_the_end).await.unwrap();
 
     loop {
         let before = orders.position();
@@ -85,7 +87,7 @@ async fn subscription_goes_on_after_a_refused_seek() {
 }
 
 #[quorate_tests::test]
-async fn partition_that_refuses_a_seek_late_reports_it_and_follows_the_next_seek() {
+async fn late_refusal_of_a_seek_ends_the_subscription_until_the_next_seek() {
     let cluster = Cluster::start(3).await.unwrap();
     let client = cluster.client().await.unwrap();
     fill(&client, "orders").await;
@@ -99,6 +101,7 @@ async fn partition_that_refuses_a_seek_late_reports_it_and_follows_the_next_seek
         }
     };
     assert_eq!(refusal.code(), ErrorCode::OFFSET_OUT_OF_RANGE);
+    assert!(orders.next().await.is_none());
 
     orders.seek(Start::Earliest).await.unwrap();
     let mut read = [0; 3];

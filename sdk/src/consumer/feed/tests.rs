@@ -40,6 +40,7 @@ fn feed() -> Feed {
         counted_for: None,
         marks_within: Duration::ZERO,
         backlog: BacklogWatch::default(),
+        tombstones: ExpiredTombstones::default(),
         progress: FeedProgress {
             next: Some(Offset::ZERO),
             ..FeedProgress::default()
