@@ -75,6 +75,14 @@ impl CompactionHistory {
             .max(self.newest.drop_below)
     }
 
+    /// The offset below which older values were removed at this time, as far as the history goes
+    /// back. A pass has ended once the next one is ordered.
+    pub(crate) fn values_end_at(&self, micros: u64) -> Offset {
+        let earlier = self.passes.iter().filter(|pass| pass.micros <= micros);
+        let ended = earlier.rev().nth(1);
+        ended.map_or(Offset::ZERO, |pass| pass.until)
+    }
+
     /// The time since the newest pass was ordered.
     fn idle_time(&self, now_micros: u64) -> Duration {
         let ordered = self.passes.last().map_or(now_micros, |pass| pass.micros);
@@ -248,6 +256,18 @@ mod tests {
                 .get()
         };
         assert_eq!([seen(33), seen(34), seen(43), seen(44)], [0, 100, 100, 200]);
+    }
+
+    #[test]
+    fn values_count_as_removed_once_the_next_pass_is_ordered() {
+        let mut history = CompactionHistory::default();
+        for pass in 1..=3 {
+            history.order(order(pass, pass * 100, 0), pass * 10 * HOUR);
+        }
+
+        let ends = [9, 10, 20, 30].map(|hour| history.values_end_at(hour * HOUR).get());
+
+        assert_eq!(ends, [0, 0, 100, 200]);
     }
 
     #[test]

@@ -37,8 +37,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{
-    ControlRecord, DraftBatch, ErrorCode, LogIndex, Offset, RecordBatch, ReplicaId, Stamp, Term,
-    control_batch,
+    ControlRecord, DraftBatch, ErrorCode, LogIndex, Offset, ProducerEpoch, RecordBatch, ReplicaId,
+    Stamp, TakeoverParams, Term, control_batch,
 };
 use quorate_storage::{CompactionOrder, Entry, EntryKind, LogReader, OpenError, ReadError};
 use tokio::sync::watch;
@@ -80,6 +80,8 @@ pub enum Proposal {
         /// Answer once the batch is in the leader's log, before it is committed.
         early: bool,
     },
+    /// Refuse the lower epochs of a named producer from now on.
+    Takeover(TakeoverParams),
     /// Remove all entries up to this one.
     Trim {
         /// The last entry to remove.
@@ -362,6 +364,32 @@ impl PartitionMachine {
         )
     }
 
+    /// The new epoch is stored as a batch without records, so the table of producers keeps it like
+    /// that of any other batch.
+    fn take_over(&mut self, takeover: TakeoverParams, entry: NextEntry) -> Admission<Reply> {
+        if let Err(refusal) = self.progress.copy.check_writable() {
+            return Admission::Answer(Reply::Refused(refusal));
+        }
+        let fingerprint = BatchFingerprint::of_takeover(takeover.producer, takeover.epoch);
+
+        match self.dedup.newest_epoch(takeover.producer) {
+            Some((current, _)) if current > takeover.newest => {
+                let verdict = SequenceVerdict::Fenced { current };
+                Admission::Answer(Reply::Refused(Refusal::of_sequence(verdict, &fingerprint)))
+            }
+            Some((current, in_flight)) if current >= takeover.epoch => {
+                let reply = Reply::Noted;
+                match in_flight {
+                    Some(index) => Admission::Join { index, reply },
+                    None => Admission::Answer(reply),
+                }
+            }
+            // No epoch is lower. An entry would make a forgotten producer look like a new one.
+            None if takeover.epoch == ProducerEpoch::new(0) => Admission::Answer(Reply::Noted),
+            _ => self.append_duplicates(fingerprint, BatchPosition::from(&entry.stamp), entry),
+        }
+    }
+
     /// Copied batches are not deduplicated. Applying them fills the window of message ids and the
     /// positions of spools.
     fn copy(&self, entry: CopyEntry, stamp: Stamp) -> Admission<Reply> {
@@ -475,7 +503,8 @@ impl StateMachine for PartitionMachine {
             Proposal::Publish { draft, .. } => draft.len(),
             Proposal::Cursors(changes) => changes.len(),
             Proposal::Copy(CopyProposal(entry)) => entry.size(),
-            Proposal::Trim { .. }
+            Proposal::Takeover(_)
+            | Proposal::Trim { .. }
             | Proposal::Roll
             | Proposal::Loss
             | Proposal::Compact(_)
@@ -506,7 +535,9 @@ impl StateMachine for PartitionMachine {
         let stamp = slot.stamp();
         let record = match proposal {
             // The proposal may have waited in a queue since its session checked the fence.
-            Proposal::Publish { .. } | Proposal::Cursors(_) if self.progress.fence.is_set() => {
+            Proposal::Publish { .. } | Proposal::Takeover(_) | Proposal::Cursors(_)
+                if self.progress.fence.is_set() =>
+            {
                 self.filed_ids.end_search();
                 let refusal = Refusal::new(ErrorCode::READ_ONLY_TOPIC, Fence::REFUSAL);
                 return Admission::Answer(Reply::Refused(refusal));
@@ -520,6 +551,10 @@ impl StateMachine for PartitionMachine {
                 let admission = self.publish(draft, condition, early, NextEntry { index, stamp });
                 self.filed_ids.end_search();
                 return admission;
+            }
+            Proposal::Takeover(takeover) => {
+                let index = slot.index;
+                return self.take_over(takeover, NextEntry { index, stamp });
             }
             Proposal::Copy(CopyProposal(entry)) => return self.copy(entry, stamp),
             Proposal::Trim { up_to } => ControlRecord::Trim { up_to },

@@ -13,7 +13,7 @@ use crate::session::consume::{group, newest, read, subscribe};
 use crate::session::control::{Control, admin};
 use crate::session::service::Service;
 use crate::session::stream::{Refusal, Stream, StreamError};
-use crate::session::{copy, produce};
+use crate::session::{copy, produce, takeover};
 use crate::transport::{ConnectionLost, FrameSender};
 
 /// Priorities of streams: the transport sends frames of a higher priority first.
@@ -178,6 +178,10 @@ impl Session {
             StreamType::PRODUCE => {
                 stream.sender.set_priority(PRODUCE_PRIORITY);
                 Box::pin(produce::serve(self, open, stream)).await
+            }
+            StreamType::TAKEOVER => {
+                stream.sender.set_priority(PRODUCE_PRIORITY);
+                self.answered(Box::pin(takeover::serve(self, open, stream)).await)
             }
             StreamType::SUBSCRIBE => {
                 stream.sender.set_priority(SUBSCRIBE_PRIORITY);

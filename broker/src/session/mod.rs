@@ -42,6 +42,7 @@ mod produce;
 mod requests;
 mod service;
 mod stream;
+mod takeover;
 
 pub use crate::session::service::diagnostics::{DebugFuture, Diagnostics};
 pub use crate::session::service::{Service, ServiceParts};

@@ -23,6 +23,7 @@ mod send_all;
 mod sender;
 mod shared;
 mod stream;
+mod takeover;
 mod unaccepted;
 mod unanswered;
 mod window;

@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::connection::{Link, PRIORITY_PRODUCE, Rejected, Stream, StreamAnswer};
 use crate::producer::lane::{Lane, OutgoingBatch};
 use crate::producer::stream::publish_frame;
+use crate::producer::takeover::check_added_partition;
 use crate::record::level::AckLevel;
 
 /// How long a broker may hold a stream with a batch while the partition has no leader that is
@@ -25,6 +26,8 @@ const LEADER_WAIT: Duration = Duration::from_millis(100);
 /// Opens a stream to `leader`, and prepares the lane's window for it. Fails as soon as another
 /// broker is known to lead.
 pub(super) async fn open_stream(lane: &Lane, leader: BrokerId) -> Result<Stream, Rejected> {
+    check_added_partition(lane).await?;
+
     let core = &lane.context.core;
     let opening = async {
         let (link, slot) = core.pool.stream_slot(Some(leader)).await?;

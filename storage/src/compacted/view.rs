@@ -61,6 +61,9 @@ pub(crate) struct CompactedView {
     pub(crate) keys: KeyTable,
     pub(crate) parts: Vec<Arc<ListedFile>>,
     pub(crate) keys_file: Arc<ListedFile>,
+    /// No tombstone at or after this offset was removed. The manifest has only an upper bound,
+    /// because the exact offset differs on a replica that has left out a pass.
+    pub(crate) tombstones_end: Offset,
     loaded: Mutex<VecDeque<(usize, Arc<Part>)>>,
 }
 
@@ -94,6 +97,7 @@ impl CompactedView {
             keys: KeyTable::open(&**storage, &keys_file.path)?,
             parts: parts.collect(),
             keys_file,
+            tombstones_end: manifest.order.drop_below,
             manifest,
             loaded: Mutex::default(),
         })

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_protocol::{ByteSize, Offset, RecordBatch};
+use quorate_protocol::{ByteSize, Compaction, Offset, RecordBatch};
 
 use crate::compacted::key_index::{IndexedRange, KeyIndex};
 use crate::compacted::key_merge::KeyMerge;
@@ -80,6 +80,8 @@ pub struct CompactionPass {
     part: Option<PartWriter>,
     part_bytes: u64,
     work: Work,
+    /// The offset after the last tombstone that this pass or an earlier one has removed.
+    tombstones_end: Offset,
     /// Changes when the log is replaced by a snapshot.
     generation: u64,
 }
@@ -97,6 +99,19 @@ impl LogReader {
     pub fn compacted_until(&self) -> Offset {
         let view = self.shared().compacted();
         view.map_or(Offset::ZERO, |view| view.manifest.done)
+    }
+
+    /// What the passes have removed. A read that has ended lacks nothing else.
+    #[must_use]
+    pub fn compaction(&self) -> Compaction {
+        let Some(view) = self.shared().compacted() else {
+            return Compaction::default();
+        };
+        Compaction {
+            tombstones_end: view.tombstones_end,
+            // A pass begins again at the first part that it changes, so `done` can fall.
+            values_end: view.manifest.done.max(view.tombstones_end),
+        }
     }
 
     /// Bytes of compacted files.
@@ -130,6 +145,7 @@ impl LogReader {
             part: None,
             part_bytes: PART_BYTES,
             work,
+            tombstones_end: self.compaction().tombstones_end,
             generation,
         }
     }
@@ -266,6 +282,7 @@ impl CompactionPass {
             let newest = merged.newest;
             if newest.deleted && newest.offset < self.order.drop_below {
                 changed = changed.min(newest.offset);
+                self.tombstones_end = self.tombstones_end.max(newest.offset.next());
                 continue;
             }
             bytes += merged.key.len();
@@ -301,7 +318,9 @@ impl CompactionPass {
             end,
             parts,
         };
-        self.log.shared().set_compacted(manifest)?;
+        self.log
+            .shared()
+            .set_compacted(manifest, self.tombstones_end)?;
         self.log.shared().keys.forget_until(self.order.until);
         self.choose_from(done);
         Ok(())
@@ -410,7 +429,9 @@ impl CompactionPass {
         manifest.parts.extend(left);
         manifest.done = next;
         manifest.end = manifest.end.max(next);
-        self.log.shared().set_compacted(manifest)
+        self.log
+            .shared()
+            .set_compacted(manifest, self.tombstones_end)
     }
 
     fn end_window(&mut self, until: Offset) -> Result<usize, PassError> {

@@ -112,10 +112,15 @@ impl SharedLog {
     }
 
     /// Commits a new manifest of compacted files. Durable when this returns.
-    pub(crate) fn set_compacted(&self, manifest: Manifest) -> Result<(), PassError> {
+    pub(crate) fn set_compacted(
+        &self,
+        manifest: Manifest,
+        tombstones_end: Offset,
+    ) -> Result<(), PassError> {
         manifest.write(&*self.storage, &self.dir)?;
         let before = self.compacted();
-        let view = CompactedView::open(&self.storage, &self.dir, manifest, before.as_deref())?;
+        let mut view = CompactedView::open(&self.storage, &self.dir, manifest, before.as_deref())?;
+        view.tombstones_end = tombstones_end;
         let view = Arc::new(view);
         *self.compacted.write() = Some(Arc::clone(&view));
         if let Some(before) = before {

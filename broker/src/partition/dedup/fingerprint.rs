@@ -23,6 +23,22 @@ impl BatchFingerprint {
         )
     }
 
+    /// A batch without records that begins an epoch.
+    pub(crate) const fn of_takeover(producer: ProducerId, epoch: ProducerEpoch) -> Self {
+        Self {
+            producer,
+            epoch,
+            base_sequence: Sequence::ZERO,
+            count: 0,
+            body_crc: 0,
+        }
+    }
+
+    /// A takeover has no receipt, and shares its sequence with the first batch of its epoch.
+    pub(super) const fn is_takeover(&self) -> bool {
+        self.count == 0
+    }
+
     pub(crate) fn of_draft(draft: &DraftBatch) -> Self {
         Self {
             producer: draft.producer_id(),

@@ -20,7 +20,7 @@ mod window_sizes;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use quorate_protocol::{HybridTime, LogIndex, MessageId, ProducerId, SpoolPosition};
+use quorate_protocol::{HybridTime, LogIndex, MessageId, ProducerEpoch, ProducerId, SpoolPosition};
 
 pub(crate) use filed::{FiledIds, SharedIds, TABLE_IDS_DEFAULT};
 pub(crate) use fingerprint::BatchFingerprint;
@@ -139,6 +139,14 @@ impl Dedup {
     ) {
         self.producers.apply(index, fingerprint, position, log_time);
         self.window.age(log_time);
+    }
+
+    /// See [`Producers::newest_epoch`].
+    pub(crate) fn newest_epoch(
+        &self,
+        producer: ProducerId,
+    ) -> Option<(ProducerEpoch, Option<LogIndex>)> {
+        self.producers.newest_epoch(producer)
     }
 
     /// Applies the time of a committed entry of any kind, so that a partition without producers

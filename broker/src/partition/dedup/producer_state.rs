@@ -65,12 +65,14 @@ impl ProducerState {
             self.receipts.pop_front();
         }
 
-        self.receipts.push_back(RememberedBatch {
-            base_sequence: batch.base_sequence,
-            count: batch.count,
-            body_crc: batch.body_crc,
-            position,
-        });
+        if !batch.is_takeover() {
+            self.receipts.push_back(RememberedBatch {
+                base_sequence: batch.base_sequence,
+                count: batch.count,
+                body_crc: batch.body_crc,
+                position,
+            });
+        }
         self.epoch = batch.epoch;
         self.next = batch.next_sequence();
         self.last_second = log_second(time);

@@ -70,6 +70,17 @@ impl Producers {
         })
     }
 
+    /// The epoch of a producer's last batch, and the entry of that batch unless it is applied.
+    pub(crate) fn newest_epoch(
+        &self,
+        producer: ProducerId,
+    ) -> Option<(ProducerEpoch, Option<LogIndex>)> {
+        match self.in_flight.get(&producer).and_then(VecDeque::back) {
+            Some(last) => Some((last.fingerprint.epoch, Some(last.index))),
+            None => Some((self.applied.get(producer)?.epoch, None)),
+        }
+    }
+
     pub(crate) fn check_sequence(&self, fingerprint: &BatchFingerprint) -> SequenceVerdict {
         let in_flight = self.in_flight.get(&fingerprint.producer);
         let applied = self.applied.get(fingerprint.producer);
@@ -199,7 +210,8 @@ fn resent(
     let in_flight = in_flight
         .into_iter()
         .flatten()
-        .filter(|batch| batch.fingerprint.epoch == fingerprint.epoch);
+        .filter(|batch| batch.fingerprint.epoch == fingerprint.epoch)
+        .filter(|batch| !batch.fingerprint.is_takeover());
     let applied = applied.filter(|producer| producer.epoch == fingerprint.epoch);
 
     let mut oldest = None;

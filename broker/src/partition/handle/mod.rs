@@ -12,8 +12,8 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_net::memory::{Holder, MemoryPermit, PendingPermit};
 use quorate_protocol::{
-    BrokerId, ByteSize, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset, ProducerId,
-    RecordBatch, ReplicaId, SpoolFound, Start, Term, Until,
+    BrokerId, ByteSize, Compaction, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset,
+    ProducerId, RecordBatch, ReplicaId, SpoolFound, Start, TakeoverParams, Term, Until,
 };
 use quorate_storage::{CompactionOrder, LogReader};
 use tokio::sync::watch;
@@ -268,6 +268,13 @@ impl Partition {
         }
     }
 
+    /// Fences the lower epochs of a named producer, and waits until that is committed. The caller
+    /// must have checked that the principal owns the producer id. Not cancel safe: they may be
+    /// fenced nevertheless.
+    pub(crate) async fn take_over(&self, takeover: TakeoverParams) -> Result<(), AppendError> {
+        self.commit(Proposal::Takeover(takeover)).await
+    }
+
     /// The positions of consumer groups, as far as this replica has applied the log.
     pub(crate) fn cursors(&self) -> &SharedCursors {
         &self.shared.cursors
@@ -279,8 +286,13 @@ impl Partition {
         &self,
         changes: &[(ConsumerGroupId, CursorChange)],
     ) -> Result<(), AppendError> {
+        self.commit(Proposal::Cursors(Bytes::from(encode_changes(changes))))
+            .await
+    }
+
+    /// Proposes a control record, and waits for the answer.
+    async fn commit(&self, proposal: Proposal) -> Result<(), AppendError> {
         let members = self.members();
-        let proposal = Proposal::Cursors(Bytes::from(encode_changes(changes)));
         let appended = async { self.shared.group.propose(proposal).await?.await };
         match appended.await {
             Ok(Reply::Refused(refusal)) => Err(AppendError::of_refusal(refusal)),
@@ -427,6 +439,20 @@ impl Partition {
     /// The newest compaction pass recorded in the log.
     pub(crate) fn compaction_order(&self) -> CompactionOrder {
         self.shared.progress.compactions.read().newest()
+    }
+
+    /// What compaction has removed, for a reader that began at this Unix time in microseconds.
+    pub(crate) fn compaction_since(&self, micros: u64) -> Compaction {
+        let values_end = self
+            .shared
+            .progress
+            .compactions
+            .read()
+            .values_end_at(micros);
+        Compaction {
+            values_end,
+            ..self.log().compaction()
+        }
     }
 
     /// Removes the segments that end below an offset, because compacted files have their records.

@@ -1,6 +1,8 @@
 //! Tests of the responses to published batches: receipts, duplicates, refusals.
 
-use quorate_protocol::{ErrorCode, Offset, Term, TopicSettings};
+use quorate_protocol::{
+    ErrorCode, Offset, ProducerEpoch, ProducerId, TakeoverParams, Term, TopicSettings,
+};
 
 use crate::partition::condition::Condition;
 use crate::partition::tests::pair::{
@@ -77,6 +79,61 @@ fn batch_with_unexpected_sequence_is_refused_with_its_code() {
         assert_eq!(refusal(&pair.publish(&batch)), Some(code), "{batch:?}");
     }
     assert!(!receipt(&pair.publish(&batch(1, 2, 0, 1))).duplicate);
+}
+
+fn takeover(epoch: u32, newest: u32) -> Proposal {
+    Proposal::Takeover(TakeoverParams {
+        producer: ProducerId::new(1),
+        epoch: ProducerEpoch::new(epoch),
+        newest: ProducerEpoch::new(newest),
+    })
+}
+
+#[test]
+fn takeover_fences_lower_epochs_and_takes_no_sequence() {
+    let fenced = Some(ErrorCode::PRODUCER_FENCED);
+    let check = |pair: &mut Pair| {
+        assert_eq!(refusal(&pair.publish(&batch(1, 0, 0, 1))), fenced);
+        let stored = receipt(&pair.publish(&batch(1, 1, 0, 2)));
+        let retried = receipt(&pair.publish(&batch(1, 1, 0, 2)));
+        assert_eq!(stored.base_offset, Some(Offset::ZERO));
+        assert_eq!(
+            (retried.base_offset, retried.duplicate),
+            (stored.base_offset, true)
+        );
+    };
+    let mut pair = Pair::new(TopicSettings::default());
+
+    pair.propose(takeover(1, 1));
+    check(&mut pair);
+
+    pair.commit(1);
+    pair.restart(1);
+    check(&mut pair);
+
+    pair.commit_all();
+    pair.lose_leadership();
+    check(&mut pair);
+}
+
+#[test]
+fn takeover_is_stored_once_and_refused_after_a_successor() {
+    let mut pair = Pair::new(TopicSettings::default());
+    assert_eq!(pair.propose(takeover(0, 0)), Answer::Now(Reply::Noted));
+    pair.propose(takeover(2, 2));
+
+    assert_eq!(
+        pair.propose(takeover(2, 2)),
+        Answer::AtCommit(1, Reply::Noted)
+    );
+    pair.commit_all();
+
+    assert_eq!(pair.propose(takeover(0, 2)), Answer::Now(Reply::Noted));
+    assert_eq!(
+        refusal(&pair.propose(takeover(1, 1))),
+        Some(ErrorCode::PRODUCER_FENCED)
+    );
+    assert_eq!(pair.log.len(), 1);
 }
 
 #[test]

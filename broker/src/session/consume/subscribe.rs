@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_net::memory::MemoryPermit;
 use quorate_protocol::{
-    Audience, CreditGrant, End, ErrorCode, Gap, GapReason, Kind, MarkTimes, Message, Offset,
-    Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept, StreamOpen,
-    SubscribeParams, Text, TimeMark, Until,
+    Audience, Compaction, CreditGrant, End, ErrorCode, Flags, Gap, GapReason, Kind, MarkTimes,
+    Message, Offset, Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept,
+    StreamOpen, SubscribeParams, Text, TimeMark, Until,
 };
 use tokio::sync::watch;
 
@@ -83,6 +83,7 @@ pub(crate) async fn serve(
         cursor: SubscriptionCursor::new(next, slow, SubscriberCredit::new(params.credit)),
         filter: None,
         marks: None,
+        compaction: None,
         throttle: session.throttle(Direction::Deliver),
         guard,
         chunks: Vec::new(),
@@ -115,6 +116,8 @@ struct SubscribeStream<'a> {
     filter: Option<SubscriptionFilter>,
     /// Schedules time marks, if the subscriber has asked for them.
     marks: Option<TimeMarks>,
+    /// What the subscriber was last told about the compaction of the partition.
+    compaction: Option<Compaction>,
     throttle: Throttle,
     /// Reports the position of the subscriber to the partition's metrics.
     guard: SubscriberGuard,
@@ -170,6 +173,7 @@ enum SubscribeEvent {
 impl SubscribeStream<'_> {
     async fn run(mut self) -> Result<(), StreamError> {
         self.send_progress().await?;
+        self.report_compaction().await?;
         loop {
             let now = self.session.monotonic();
             let high_watermark = *self.high_watermark.borrow_and_update();
@@ -350,6 +354,8 @@ impl SubscribeStream<'_> {
                 return Ok(Some(error.into()));
             }
         };
+        // Before the read, the report could lack a pass that has removed records of this page.
+        self.report_compaction().await?;
         if batches.is_empty() && self.partition.is_compacted() {
             let end = *self.high_watermark.borrow();
             self.send_gap(from, end, GapReason::FILTERED).await?;
@@ -386,6 +392,22 @@ impl SubscribeStream<'_> {
             .await?;
         self.handle_sent(page, sent);
         Ok(None)
+    }
+
+    /// Tells the subscriber of a compacted topic what is removed: at first, and whenever further
+    /// tombstones have expired.
+    async fn report_compaction(&mut self) -> Result<(), StreamError> {
+        if !self.partition.is_compacted() {
+            return Ok(());
+        }
+        let compaction = self.partition.log().compaction();
+        let told = self.compaction.replace(compaction);
+        if told.is_some_and(|told| told.tombstones_end == compaction.tombstones_end) {
+            return Ok(());
+        }
+
+        self.chunks.push(compaction.to_frame_with(Flags::NONE));
+        Ok(self.stream.sender.send_all(&mut self.chunks).await?)
     }
 
     /// Waits until the quota allows a page. Returns the reason if the subscription ends first.

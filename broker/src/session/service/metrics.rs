@@ -101,6 +101,7 @@ impl SessionMetrics {
     pub(crate) fn handle_stream(&self, stream: StreamType) {
         let name = match stream {
             StreamType::PRODUCE => "produce",
+            StreamType::TAKEOVER => "takeover",
             StreamType::SUBSCRIBE => "subscribe",
             StreamType::READ => {
                 self.metrics.history_reads.increment();

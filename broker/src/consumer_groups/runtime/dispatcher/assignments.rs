@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::internal::{CRASH_REASON, millis};
 use quorate_protocol::{
-    Assign, AssignDetails, AssignTerm, Backoffs, Bounded, GroupOrder, Message, Offset, RangeSet,
-    Term, offset_runs, retry_wait,
+    Assign, AssignDetails, AssignTerm, Backoffs, Bounded, Flags, GroupOrder, Message, Offset,
+    RangeSet, Term, offset_runs, retry_wait,
 };
 
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
@@ -165,6 +165,10 @@ impl Dispatcher {
             }
             // In a work queue, each lease lists the attempts of its records.
             _ => {}
+        }
+        if partition.is_compacted() {
+            let compaction = partition.compaction_since(self.group.created_us);
+            frames.push(compaction.to_frame_with(Flags::NONE));
         }
         frames.extend([AssignTerm { term }.to_frame(), assign.to_frame()]);
         Some(frames)
