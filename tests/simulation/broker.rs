@@ -311,6 +311,7 @@ fn config(
         ("node.name", host.name.clone()),
         ("node.cluster", CLUSTER.to_owned()),
         ("node.zone", zone.to_owned()),
+        ("node.initial_access", "open".to_owned()),
         ("node.data_dir", DATA.to_owned()),
         // A lost disk takes this directory too, as on Kubernetes.
         ("node.state_dir", DATA.to_owned()),

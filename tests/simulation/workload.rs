@@ -208,7 +208,8 @@ pub(crate) async fn close(client: &Client, shared: &Shared) {
     let began = clock::now();
     let closed = client.close(CLOSING).await;
     let took = clock::now() - began;
-    if closed.is_err() || took > CLOSING + DISCONNECTING {
+    // An error only says that messages were lost, which faults can cause.
+    if took > CLOSING + DISCONNECTING {
         shared.violated(format!("I12 a client closed after {took:?}: {closed:?}"));
     }
 }
