@@ -7,7 +7,7 @@ use clap::error::{Error, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 /// The ids of the arguments that name a topic, a group or a record.
-const NAMES: [&str; 5] = ["name", "topic", "topics", "group", "record"];
+const NAMES: [&str; 6] = ["name", "topic", "topics", "group", "groups", "record"];
 /// The letters of all short options.
 const SHORT_OPTIONS: [char; 5] = ['h', 'q', 'v', 'y', 'V'];
 

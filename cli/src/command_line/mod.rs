@@ -150,6 +150,7 @@ mod tests {
             "group done -x -y.z/0@1",
             "sub -x --partition 0 --from offset:1 --count 1",
             "sub orders --group -x",
+            "acl allow client/a consume -x --group -y.z",
         ] {
             parse_from(format!("quorate {line}").split(' ')).expect(line);
         }
