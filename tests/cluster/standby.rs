@@ -613,6 +613,7 @@ async fn page_leads_from_failover_to_failback() {
     for (host, line) in [
         ("prod1", "cluster create prod --advertise prod1.example.com"),
         ("prod1", "topic create orders"),
+        ("prod1", "acl allow client/billing publish,consume orders"),
         ("prod1", "cert token --name billing"),
         ("app", "join TOKEN"),
         ("app", "pub orders first --spool spool"),
