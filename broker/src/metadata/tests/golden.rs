@@ -673,7 +673,7 @@ fn marks_and_fence_have_stable_bytes_and_need_level_4() {
 
 #[test]
 fn unsupported_level_is_refused_with_advice() {
-    let logged = logged(40, Command::RaiseLevel { level: 10 });
+    let logged = logged(40, Command::RaiseLevel { level: 11 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
     let error = LoggedCommand::decode(&bytes).unwrap_err().to_string();
     assert!(
