@@ -120,7 +120,6 @@ mod tests {
             "topic delete-records a --before time:-30",
             "group reset a --to time:-30",
             "group create a from=time:-30",
-            "sub a --group b --from time:-30",
             "work a --group b --set group.from=time:-30 -- cat",
             "backup create b --keep 30",
             "backup prune b --keep 30",
@@ -135,6 +134,7 @@ mod tests {
         for line in [
             "topic set a --retention-time 0 --dedup-window 0 --retention-bytes 5_000",
             "topic set a --set topic.retention_time_ms=7",
+            "read a --from time:-60000",
             "pub a time:-30 --delay 10 --header from=time:-30",
         ] {
             parse_from(format!("quorate {line}").split(' ')).expect(line);

@@ -77,22 +77,22 @@ pub(crate) fn decimal(text: &str) -> Result<f64, String> {
     number.map_err(|_| "expected a number such as 0.5, 500 or 5_000".to_owned())
 }
 
-/// Reads a start or end position, in the form of the client's settings. A relative time needs its
-/// unit, but no `time:` prefix: `-1h`.
+/// Reads a start or end position, in the form of the client's settings. A relative time with a unit
+/// needs no `time:` prefix: `-1h`.
 pub(crate) fn position(text: &str) -> Result<String, String> {
     let time = text.strip_prefix("time:").unwrap_or(text);
-    let Some(ago) = time.strip_prefix('-') else {
-        return Ok(text.to_owned());
-    };
-    if !has_unit(ago) {
-        return Err("expected a relative time with a unit, such as -1h, or last:N".to_owned());
+    match time.strip_prefix('-') {
+        Some(ago) if has_unit(ago) => Ok(format!("time:-{}", setting(duration(ago)?))),
+        Some(_) if time == text => {
+            Err("expected a relative time with a unit, such as -1h, or last:N".to_owned())
+        }
+        _ => Ok(text.to_owned()),
     }
-    Ok(format!("time:-{}", setting(duration(ago)?)))
 }
 
-/// Reads a position in a topic, such as `earliest` or `-1h`.
+/// Reads a position before which records are deleted or skipped, such as `earliest` or `-1h`.
 pub(crate) fn start(text: &str) -> Result<Start, String> {
-    position(text)?.parse()
+    Start::parse_with_unit(&position(text)?)
 }
 
 /// A UUID, or a name whose id is the one that the clients of all languages compute.
@@ -112,11 +112,11 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Reads `KEY=VALUE` of a setting. A position follows the rules of the options.
+/// Reads `KEY=VALUE` of a setting. A group never gets the records before its `from`.
 pub(crate) fn setting_pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = pair(text)?;
-    if matches!(key.trim().rsplit('.').next(), Some("from" | "until")) {
-        position(value.trim())?;
+    if matches!(key.trim(), "from" | "group.from") {
+        start(value.trim())?;
     }
     Ok((key, value))
 }
@@ -214,9 +214,11 @@ mod tests {
         for text in ["earliest", "last:5", "time:2026-01-31T12:00:00Z"] {
             assert_eq!(read(text), text);
         }
-        for text in ["-5", "time:-5", "--until", "-h", "-"] {
+        for text in ["-5", "--until", "-h", "-"] {
             assert!(position(text).is_err(), "accepted {text:?}");
         }
+        assert_eq!(read("time:-5"), "time:-5");
+        assert!(start("time:-5").is_err());
     }
 
     #[test]

@@ -73,11 +73,12 @@ fn time_in_an_unexpected_unit_is_refused() {
         refused.code == 2 && refused.stderr.contains("in seconds"),
         "{refused:?}"
     );
-    let read = home.run(&["read", "log", "--from", "time:-60"]);
+    let joined = home.run(&["sub", "log", "--group", "late", "--from", "time:-60"]);
     assert!(
-        read.code == 2 && read.stderr.contains("with a unit"),
-        "{read:?}"
+        joined.code == 2 && joined.stderr.contains("has no unit"),
+        "{joined:?}"
     );
+    assert_eq!(home.run(&["read", "log", "--from", "time:-60"]).code, 0);
     assert_eq!(home.run(&["read", "log", "--from", "time:-60s"]).stderr, "");
 }
 
