@@ -100,7 +100,10 @@ impl Site {
             ("old2", "join TOKEN --advertise old2.example.com"),
             ("old3", "join TOKEN --advertise old3.example.com"),
             ("old1", "topic create orders --replicas 3"),
-            ("old1", "cert token --name billing"),
+            (
+                "old1",
+                "cert token --name billing --publish orders --consume orders",
+            ),
             ("app", "join TOKEN"),
             ("app", "pub orders first"),
             ("app", "sub orders --group billing --count 1"),

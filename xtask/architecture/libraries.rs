@@ -73,6 +73,7 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             "broker/src/lifecycle/dry_storage.rs",
             "cli/src/",
             "certs/src/",
+            "internal/pem/src/file.rs",
             "internal/pem/src/platform.rs",
             "internal/pem/src/replacement.rs",
             "broker/src/platform/",
@@ -100,6 +101,8 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             "broker/src/metrics/time_slice.rs",
             "internal/net/src/waits.rs",
             "sdk/src/runtime/clock.rs",
+            // The end of a process takes real time.
+            "sdk/src/runtime/exit.rs",
             "sdk/src/runtime/log_relay/queue.rs",
             "ffi/src/log_limit.rs",
             "gateway/src/clock.rs",
@@ -170,6 +173,8 @@ const HOMES: [(&[&str], &[&str]); 21] = [
             "cli/src/logging/mod.rs",
             "ffi/src/log.rs",
             "ffi/src/standard_error.rs",
+            // Nothing else can tell a program without a log of what its exit loses.
+            "sdk/src/runtime/exit.rs",
         ],
     ),
 ];

@@ -334,17 +334,17 @@ pub fn check_principals(text: &str) -> Result<(), String> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
     use crate::auth::TrustDomain;
 
-    pub(in crate::auth) fn principal(name: &str) -> Principal {
+    fn principal(name: &str) -> Principal {
         let domain = TrustDomain::parse("prod").unwrap();
         Principal::parse(&format!("spiffe://prod/{name}"), &domain).unwrap()
     }
 
     /// Rules such as `allow client/a publish orders`.
-    pub(in crate::auth) fn rules(texts: &[&str]) -> AccessRules {
+    fn rules(texts: &[&str]) -> AccessRules {
         let rule = |(id, text): (u32, &&str)| {
             let words: Vec<_> = text.split(' ').collect();
             AccessRule {
@@ -563,6 +563,52 @@ pub(super) mod tests {
             );
             assert_eq!(decided.is_ok(), expected, "{name} {permission:?} {group}");
         }
+    }
+
+    fn may_reset(rules: &AccessRules, name: &str, owner: &GroupOwner) -> bool {
+        let reset = Access::to(Permission::ManageGroup).on("orders");
+        let decided = rules.decide(&principal(name), reset.in_group("billing"), Some(owner));
+        decided.is_ok()
+    }
+
+    #[test]
+    fn group_belongs_to_the_whole_application_of_its_creator() {
+        let rules = rules(&["allow * consume *", "allow client/ops alter orders"]);
+        let owner = principal("client/billing/eu/1").as_group_owner();
+
+        for (name, expected) in [
+            ("client/billing", true),
+            ("client/billing/us", true),
+            ("client/billing-2", false),
+            ("client/web/billing", false),
+            ("client/ops", true),
+            ("admin/root", true),
+        ] {
+            assert_eq!(may_reset(&rules, name, &owner), expected, "{name}");
+            assert!(may_reset(&rules, name, &GroupOwner::Shared), "{name}");
+        }
+    }
+
+    #[test]
+    fn owner_keeps_a_shared_name_but_not_a_reserved_prefix() {
+        let owner = principal("client/billing").as_group_owner();
+
+        for (rule, owner_stays) in [
+            ("allow client/web consume group:billing", true),
+            ("allow client/web consume group:bill*", false),
+        ] {
+            let rules = rules(&["allow * consume *", rule]);
+            assert!(may_reset(&rules, "client/web", &owner), "{rule}");
+            assert_eq!(may_reset(&rules, "client/billing", &owner), owner_stays);
+        }
+    }
+
+    #[test]
+    fn deny_rule_binds_the_owner() {
+        let rules = rules(&["allow * all *", "deny client/billing consume group:billing"]);
+        let owner = principal("client/billing").as_group_owner();
+
+        assert!(!may_reset(&rules, "client/billing", &owner));
     }
 
     #[test]
