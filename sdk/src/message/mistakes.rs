@@ -9,10 +9,8 @@ use crate::message::MessageRef;
 const ID_OF_EMPTY_NAME: MessageId = MessageId::new(0x0a68_eb57_c88a_5f34_9e9d_27f8_5e68_af4f);
 
 const YEAR_US: u64 = 365 * 86_400 * 1_000_000;
-/// A Unix time that is mistaken for a delay gives more.
-const DELAY_US_MAX: u64 = 50 * YEAR_US;
-/// A time in 2024. A device whose clock is not set yet shows an earlier one.
-const NOW_US_MIN: u64 = 55 * YEAR_US;
+/// Every Unix time since 2020 is longer, if it is mistaken for a delay.
+const UNIX_TIME_US_MIN: u64 = 50 * YEAR_US;
 
 impl MessageRef<'_> {
     /// The checks that need no topic, so that producers and spools share them.
@@ -55,7 +53,9 @@ impl MessageRef<'_> {
     }
 
     fn check_due_time(&self, due_us: u64, now_us: u64) -> Result<()> {
-        if due_us.saturating_sub(now_us.max(NOW_US_MIN)) > DELAY_US_MAX {
+        // A program may choose another distant time on purpose, to keep a job from running.
+        let delay_us = due_us.saturating_sub(now_us);
+        if delay_us > UNIX_TIME_US_MIN && delay_us.abs_diff(now_us) < YEAR_US {
             return Err(Error::invalid(
                 "the message is due in more than fifty years: give a delay as a duration, not as \
                  a Unix time",
@@ -125,7 +125,7 @@ mod tests {
     fn unix_time_is_refused_as_a_delay() {
         let refused = check(&due_at(NOW_US + NOW_US), NOW_US).unwrap_err();
         assert!(refused.contains("fifty years"));
-        check(&due_at(NOW_US + DELAY_US_MAX), NOW_US).unwrap();
+        check(&due_at(NOW_US + 70 * YEAR_US), NOW_US).unwrap();
     }
 
     #[test]

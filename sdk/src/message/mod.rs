@@ -174,8 +174,8 @@ impl Message {
     /// wait in a group with the order `key`.
     ///
     /// A producer refuses the message if its delay is longer than the topic's retention time. A
-    /// spool does not check that. Both refuse a message that expires before it is due, or is due
-    /// in more than fifty years.
+    /// spool does not check that. Both refuse a message that expires before it is due, or whose
+    /// delay is the present Unix time, give or take a year.
     #[must_use]
     pub fn deliver_at(self, time: SystemTime) -> Self {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);

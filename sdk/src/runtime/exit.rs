@@ -156,7 +156,7 @@ impl ExitWait {
             losses.groups.clear();
         }
 
-        if tracing::enabled!(Level::WARN) {
+        if tracing::event_enabled!(Level::WARN) {
             losses.log();
         } else if !is_confirmed {
             losses.print();

@@ -118,8 +118,10 @@ async fn invalid_atomic_batch_is_refused_before_it_is_sent() {
     producer.flush().await.unwrap();
     let stats = client.stats();
     assert_eq!((stats.messages_sent, stats.in_flight_bytes), (0, 0));
-    producer.publish_atomic(with_ids(1..=4_096)).await.unwrap();
-    let reversed = with_ids(std::iter::once(1).chain((2..=4_096).rev()));
+    let placed = |batch: Vec<Message>| batch.into_iter().map(|message| message.partition(0));
+    let largest = placed(with_ids(1..=4_096));
+    producer.publish_atomic(largest).await.unwrap();
+    let reversed = placed(with_ids((1..=4_096).rev()));
     let again = producer.publish_atomic(reversed).await.unwrap();
     assert!(again.iter().all(|receipt| receipt.duplicate));
 }
