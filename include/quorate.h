@@ -1215,6 +1215,15 @@ quorate_status_t quorate_producer_add_failure(struct quorate_producer_t *produce
 const size_t *quorate_fork_depth(void);
 
 /**
+ * For bindings whose runtime ends before the process, or ends it with `_exit`: does now what the
+ * library does at exit. It waits until the messages and acknowledgements of all clients are
+ * confirmed, and logs the rest. It closes nothing. If it times out, the exit does not wait again.
+ * Waits at most `timeout_ms`, and never more than 5 s. Call it from any thread; in a callback it
+ * does not wait.
+ */
+void quorate_wait_before_exit(int32_t timeout_ms);
+
+/**
  * Writes the id of a name, such as an order number, to the 16 bytes at `id`, for the `id` of a
  * message. It is the UUIDv5 of the name in the namespace for object identifiers, as in the other
  * clients. A name that is a UUID in groups of 8-4-4-4-12 digits gives that UUID.

@@ -24,6 +24,7 @@ const SOURCES: &[&str] = &[
     "producer.rs",
     "caller.rs",
     "fork.rs",
+    "exit.rs",
     "message_id.rs",
     "atomic_batch.rs",
     "spool.rs",

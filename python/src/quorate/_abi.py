@@ -431,5 +431,6 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_topic_describe": (c_int32, [c_void_p, c_char_p, c_int32, POINTER(c_void_p)]),
     "quorate_topic_list": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_version": (c_char_p, []),
+    "quorate_wait_before_exit": (None, [c_int32]),
     "quorate_warn": (None, [c_char_p]),
 }
