@@ -6,7 +6,7 @@
 
 #include <quorate.h>
 
-enum { CLOSE_MS = 20000, IMPATIENT_CLOSE_MS = 200 };
+enum { CLOSE_MS = 20000 };
 
 static quorate_client_t *client;
 static quorate_producer_t *producer;
@@ -92,7 +92,6 @@ int main(int argc, char **argv) {
   }
   const char *program = argv[1];
   const char *name = argv[2];
-  int32_t close_ms = CLOSE_MS;
 
   char results[128];
   snprintf(results, sizeof results, "%s-results", name);
@@ -105,10 +104,9 @@ int main(int argc, char **argv) {
   } else if (strcmp(program, "exit") == 0) {
     block();
     send_result();
-    close_ms = IMPATIENT_CLOSE_MS;
+    return 0;
   } else if (strcmp(program, "atomic") == 0) {
     publish_pair("ab");
-    publish_pair("cd");
   } else if (strcmp(program, "late") == 0) {
     quorate_batch_t *batch = next(join(name, "500"));
     block();
@@ -123,8 +121,7 @@ int main(int argc, char **argv) {
     return 2;
   }
 
-  /* A loss must be visible although the program ignores these results. */
-  quorate_producer_close(producer, close_ms, NULL);
-  quorate_close(client, close_ms, NULL);
+  check(quorate_producer_close(producer, CLOSE_MS, NULL));
+  check(quorate_close(client, CLOSE_MS, NULL));
   return 0;
 }

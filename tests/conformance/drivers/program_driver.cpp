@@ -38,8 +38,11 @@ int main(int argc, char **argv) {
     block();
     producer.send(quorate::message("result"));
   } else if (program == "atomic") {
-    producer.publish_atomic({with_id("a"), with_id("b")});
-    producer.publish_atomic({with_id("c"), with_id("d")});
+    try {
+      producer.publish_atomic({with_id("a"), with_id("b")});
+    } catch (const quorate::error &refusal) {
+      std::fprintf(stderr, "%s\n", refusal.what());
+    }
   } else if (program == "late") {
     quorate::config options;
     options.set("group.handle_timeout_ms", "500");

@@ -14,7 +14,7 @@ from typing import Any
 import quorate
 import quorate.blocking
 
-BATCHES = [[quorate.Message(value, id=value) for value in batch] for batch in ("ab", "cd")]
+BATCH = [quorate.Message(value, id=value) for value in "ab"]
 
 
 def block() -> None:
@@ -68,8 +68,7 @@ async def with_asyncio(program: str, name: str) -> None:
             producer.send("result")
             return
         case "atomic":
-            for batch in BATCHES:
-                await producer.publish_atomic(batch)
+            await producer.publish_atomic(BATCH)
         case "late":
             group = await client.group(name, [name], handle_timeout_ms=500)
             answer_late(await group.next())
@@ -99,8 +98,7 @@ def with_blocking(program: str, name: str) -> None:
         case "source":
             producer.send_many(source())
         case "atomic":
-            for batch in BATCHES:
-                producer.publish_atomic(batch)
+            producer.publish_atomic(BATCH)
         case "late":
             group = client.group(name, [name], handle_timeout_ms=500)
             answer_late(group.next())

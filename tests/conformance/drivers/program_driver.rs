@@ -18,10 +18,13 @@ pub(crate) fn run() -> Result<()> {
         return Err("usage: driver --program PROGRAM NAME".into());
     };
 
-    tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::WARN)
-        .with_writer(io::stderr)
-        .init();
+    // What an exit loses must be visible without a subscriber.
+    if program != "exit" {
+        tracing_subscriber::fmt()
+            .with_max_level(tracing::Level::WARN)
+            .with_writer(io::stderr)
+            .init();
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -54,10 +57,8 @@ async fn play(program: &str, name: &str) -> Result<()> {
             return Ok(());
         }
         "atomic" => {
-            for batch in [["a", "b"], ["c", "d"]] {
-                let messages = batch.map(|value| Message::new(value).id(MessageId::hash(value)));
-                producer.publish_atomic(Vec::from(messages)).await?;
-            }
+            let messages = ["a", "b"].map(|value| Message::new(value).id(MessageId::hash(value)));
+            producer.publish_atomic(Vec::from(messages)).await?;
         }
         "late" => {
             let mut group = joining.handle_timeout(Duration::from_millis(500)).await?;

@@ -124,6 +124,8 @@ class SocketMember(Member):
         shared = dict(self._joining.settings)
         most = int(shared.pop("in_flight_max", self._joining.holds))
         request = {"group": self._joining.group, "topics": self._joining.topics, "max": most}
+        if most > 1:
+            request["one_per_partition"] = False
         if limit := shared.pop("handle_timeout_ms", None):
             request |= {"handle_timeout_ms": int(limit), "resume": []}
 
