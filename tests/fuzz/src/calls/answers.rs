@@ -2,15 +2,17 @@
 
 use std::ffi::{CStr, c_char, c_void};
 
-use library::abi::{QUORATE_ABI_VERSION, QUORATE_END, QUORATE_OK, quorate_status_t};
+use library::abi::{
+    QUORATE_ABI_VERSION, QUORATE_END, QUORATE_OK, QUORATE_OUTCOME_UNKNOWN, quorate_status_t,
+};
 use library::boundary::{quorate_abi_version, quorate_version};
 use library::failure::{
     quorate_last_error, quorate_last_error_outcome, quorate_last_error_retryable,
 };
 use library::log::{quorate_set_log, quorate_set_warning_fd};
 use library::status::{
-    QUORATE_E_INTERNAL, QUORATE_E_WOULD_BLOCK, quorate_status_name, quorate_status_retryable,
-    quorate_strerror,
+    QUORATE_E_CLOSED, QUORATE_E_INTERNAL, QUORATE_E_WOULD_BLOCK, quorate_status_name,
+    quorate_status_retryable, quorate_strerror,
 };
 use library::warning::quorate_warn;
 
@@ -25,6 +27,12 @@ pub fn text(pointer: *const c_char) -> String {
     // SAFETY: the header promises a NUL-terminated text.
     let text = unsafe { CStr::from_ptr(pointer) };
     text.to_str().expect("texts are UTF-8").to_owned()
+}
+
+/// Checks the status of a close; returns whether it has freed the handle, as it does after a loss.
+pub fn has_closed(status: quorate_status_t) -> bool {
+    is_ok(status)
+        || (status == QUORATE_E_CLOSED && quorate_last_error_outcome() == QUORATE_OUTCOME_UNKNOWN)
 }
 
 /// Checks a status; returns whether the call succeeded.

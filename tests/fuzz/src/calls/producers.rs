@@ -10,6 +10,7 @@ use library::atomic_batch::{quorate_producer_partition_of, quorate_producer_publ
 use library::call::quorate_defer;
 use library::caller::{quorate_producer_add_failure, quorate_set_caller};
 use library::completions::{quorate_completions_free, quorate_completions_new};
+use library::exit::quorate_wait_before_exit;
 use library::fork::quorate_fork_depth;
 use library::producer::{
     quorate_producer_close, quorate_producer_event_fd, quorate_producer_flush,
@@ -19,7 +20,7 @@ use library::producer::{
 };
 
 use crate::Call;
-use crate::answers::is_ok;
+use crate::answers::{has_closed, is_ok};
 use crate::given::Given;
 use crate::handles::{HandleKind, choose, choose_answering, handles, limit};
 use crate::messages::Messages;
@@ -213,6 +214,7 @@ fn flush(given: &mut Given<'_>) {
     // SAFETY: the text is NUL-terminated.
     is_ok(unsafe { quorate_producer_add_failure(producer, 1, timeout, c"refused".as_ptr()) });
     is_ok(quorate_producer_flush(producer, timeout));
+    quorate_wait_before_exit(timeout.clamp(0, 1));
     quorate_set_caller(0);
 }
 
@@ -228,7 +230,7 @@ fn close(given: &mut Given<'_>) {
         _ => &raw mut report,
     };
     // SAFETY: `out` is NULL or writable.
-    if is_ok(unsafe { quorate_producer_close(producer, timeout, out) }) {
+    if has_closed(unsafe { quorate_producer_close(producer, timeout, out) }) {
         handles().note_closed(producer);
     }
 }

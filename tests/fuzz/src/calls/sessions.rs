@@ -14,7 +14,7 @@ use library::settings::{
 
 use crate::Call;
 use crate::admin::call_for_text;
-use crate::answers::is_ok;
+use crate::answers::{has_closed, is_ok};
 use crate::given::{CallPace, Given};
 use crate::handles::{HandleKind, choose, handles, limit};
 use crate::messages::Messages;
@@ -111,7 +111,7 @@ fn close(given: &mut Given<'_>) {
         _ => &raw mut report,
     };
     // SAFETY: `out` is NULL or writable.
-    if is_ok(unsafe { quorate_close(client, timeout, out) }) {
+    if has_closed(unsafe { quorate_close(client, timeout, out) }) {
         handles().note_closed(client);
     }
 }
