@@ -977,7 +977,7 @@ test('atomic batch with named ids needs a key in a topic with several partitions
   await createTopic('several', { partitions: 2 });
   const named = ['a', 'b'].map((value) => ({ value, id: messageId(value) }));
 
-  await assert.rejects(client.publishAtomic('several', named), { outcome: 'not_applied', message: /give it a key/ });
+  await assert.rejects(client.publishAtomic('several', named), { outcome: 'not_applied', message: /has ids but no key or partition/ });
   await client.publishAtomic('several', named.map((message) => ({ ...message, key: 'k' })));
   await client.publishAtomic('several', [{ value: 'c' }, { value: 'd' }]);
 });
