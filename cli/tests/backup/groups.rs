@@ -216,9 +216,7 @@ async fn cluster_with_pauses(estate: &Estate) -> Cluster {
 /// Checks that a copy of [`cluster_with_pauses`] has its pauses and its owner.
 async fn assert_paused_and_owned(copy: &Cluster) {
     let groups = copy.client.copies().groups().await.unwrap();
-    let [held, timed] = groups.as_slice() else {
-        panic!("{groups:?}");
-    };
+    let [held, timed] = <&[_; 2]>::try_from(groups.as_slice()).unwrap();
 
     assert_eq!(held.pause.unwrap().until_us, None);
     assert!(timed.pause.unwrap().until_us.is_some());

@@ -283,7 +283,7 @@ impl Copies {
         if !has_all_pauses && !groups.is_empty() {
             let mut pauses = self.listed_pauses().await?;
             for group in &mut groups {
-                group.pause = group.pause.or(pauses.remove(&group.name));
+                group.pause = group.pause.or_else(|| pauses.remove(&group.name));
             }
         }
         Ok(groups)
