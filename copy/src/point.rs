@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::copy::GroupDefinition;
 use quorate_protocol::{
-    GroupOwner, GroupPosition, Offset, PauseTimes, RecordBatch, Term, TopicId, TopicSettings,
+    GroupOwner, GroupPosition, Offset, PauseTimes, RecordBatch, Term, Text, TopicId, TopicSettings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -184,8 +184,17 @@ pub struct GroupPoint {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseTimes>,
     /// To whom the group belongs.
-    #[serde(default, skip_serializing_if = "is_shared")]
+    #[serde(default, skip_serializing_if = "is_shared", with = "StoredOwner")]
     pub owner: GroupOwner,
+}
+
+/// A [`GroupOwner`] in the JSON of a point.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "GroupOwner", rename_all = "snake_case")]
+enum StoredOwner {
+    Shared,
+    Unclaimed,
+    Application(Text<160>),
 }
 
 fn is_shared(owner: &GroupOwner) -> bool {

@@ -135,7 +135,7 @@ pub use group_control::{
 };
 #[doc(hidden)]
 pub use group_moves::{GroupMoved, MoveCounts, MoveGroup};
-pub use group_owner::{GroupOwner, GroupOwners, RestoreGroupOwner};
+pub use group_owner::{GroupOwner, GroupOwnerText, GroupOwners, RestoreGroupOwner};
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{

@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 37] = [
+const MESSAGES: [&str; 38] = [
     "hello",
     "control",
     "tagged_reply",
@@ -35,6 +35,7 @@ const MESSAGES: [&str; 37] = [
     "deliveries",
     "admin",
     "copy",
+    "group_owner",
     "cluster",
     "zones",
     "balance",

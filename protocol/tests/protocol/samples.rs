@@ -131,16 +131,6 @@ impl Sample for TaggedReply {
     }
 }
 
-impl Sample for GroupOwner {
-    fn sample(source: &mut Source<'_>) -> Self {
-        match source.len(2) {
-            0 => Self::Shared,
-            1 => Self::Unclaimed,
-            _ => Self::Application(Sample::sample(source)),
-        }
-    }
-}
-
 impl Sample for IdleHeartbeat {
     fn sample(source: &mut Source<'_>) -> Self {
         let message = PeerMessage {
@@ -488,6 +478,7 @@ structs! {
     DefinedGroups { groups more }
     DefinedGroup { name created_us settings creator release_author dead_letter_author }
     RestoreGroup { group overwrite }
+    GroupOwnerText { application }
     GroupOwners { owners }
     GroupPauses { pauses }
     RestoreGroupOwner { name owner }

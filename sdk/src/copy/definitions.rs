@@ -272,7 +272,7 @@ impl Copies {
             let mut owners = owners.unwrap_or_default().owners.into_iter();
             groups.extend(page.groups.iter().map(|group| GroupDefinition {
                 pause: pauses.next().flatten(),
-                owner: owners.next().unwrap_or_default(),
+                owner: owners.next().flatten().into(),
                 ..group.into()
             }));
             if !page.more {
@@ -364,7 +364,7 @@ impl Copies {
     pub async fn restore_group_owner(&self, name: &str, owner: &GroupOwner) -> Result<()> {
         let request = RestoreGroupOwner {
             name: group_name(name)?,
-            owner: owner.clone(),
+            owner: owner.clone().into(),
         };
         let lost = LostAnswer {
             maybe_done: format!("the owner of the group {name} may have been stored"),

@@ -137,7 +137,7 @@ impl Metadata {
             group.map_or(GroupOwner::Unclaimed, |group| group.owner.clone())
         });
         GroupOwners {
-            owners: Bounded::clipped(owners),
+            owners: Bounded::clipped(owners.map(Into::into)),
         }
     }
 
@@ -166,10 +166,11 @@ impl Metadata {
         let known = self.topology().consumer_group(name).cloned();
         let mut group = known.ok_or_else(|| unknown_group(name))?;
 
-        let changed = group.owner != request.owner;
+        let wanted = GroupOwner::from(request.owner.clone());
+        let changed = group.owner != wanted;
         // A client can claim the group in between, but only once.
-        while group.owner != request.owner {
-            group = self.set_group_owner(&group, request.owner.clone()).await?;
+        while group.owner != wanted {
+            group = self.set_group_owner(&group, wanted.clone()).await?;
         }
         Ok(ClusterChanged {
             changed,
