@@ -51,7 +51,7 @@ pub(crate) struct Common {
     #[arg(short, long, action = ArgAction::Count, help_heading = "Global options")]
     pub(crate) verbose: u8,
     /// Override a setting, such as `producer.linger_us=500`; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = values::setting_pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = values::pair)]
     #[arg(help_heading = "Global options")]
     pub(crate) set: Vec<(String, String)>,
 }
@@ -78,7 +78,7 @@ pub(crate) enum Command {
     Group(group::Command),
     /// Create and change the topics, groups, quotas and access rules that a file describes
     Apply(apply::Arguments),
-    /// Print one page of a partition's stored messages
+    /// Print one page of a topic's stored messages
     Read(read::Arguments),
     /// Print the newest message of a key in a compacted topic, or exit with status 1
     Get(get::Arguments),

@@ -119,8 +119,6 @@ mod tests {
             "pub a b --ttl 0",
             "topic delete-records a --before time:-30",
             "group reset a --to time:-30",
-            "group create a from=time:-30",
-            "work a --group b --set group.from=time:-30 -- cat",
             "backup create b --keep 30",
             "backup prune b --keep 30",
         ] {

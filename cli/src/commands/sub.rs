@@ -102,9 +102,6 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         Some(_) => "group.from",
         None => "subscribe.from",
     };
-    if let (Some(_), Some(from)) = (&arguments.group, &arguments.from) {
-        values::start(from).map_err(|problem| Failure::usage(format!("--from: {problem}")))?;
-    }
     settings.flag_if(from, arguments.from.clone());
     settings.flag_if("subscribe.until", arguments.until.clone());
     settings.flag_if("subscribe.only_key", arguments.only_key.clone());

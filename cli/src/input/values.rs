@@ -112,15 +112,6 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Reads `KEY=VALUE` of a setting. A group never gets the records before its `from`.
-pub(crate) fn setting_pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = pair(text)?;
-    if matches!(key.trim(), "from" | "group.from") {
-        start(value.trim())?;
-    }
-    Ok((key, value))
-}
-
 /// A number of messages per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rate(NonZeroU64);

@@ -10,7 +10,8 @@ use crate::process::{Home, JsonProcess};
 fn subscription_and_group_skip_an_expired_message() {
     let home = Home::new();
     let _dev = cluster(&home);
-    home.json(&["pub", "offers", "old", "--ttl", "0s"]);
+    assert_eq!(home.run(&["pub", "offers", "none", "--ttl", "0s"]).code, 2);
+    home.json(&["pub", "offers", "old", "--ttl", "1us"]);
     home.json(&["pub", "offers", "fresh", "--ttl", "1h"]);
     let all = ["sub", "offers", "--from", "earliest", "--until", "tail"];
     assert_eq!(home.run(&all).stdout, "fresh\n");
@@ -73,11 +74,17 @@ fn time_in_an_unexpected_unit_is_refused() {
         refused.code == 2 && refused.stderr.contains("in seconds"),
         "{refused:?}"
     );
-    let joined = home.run(&["sub", "log", "--group", "late", "--from", "time:-60"]);
-    assert!(
-        joined.code == 2 && joined.stderr.contains("has no unit"),
-        "{joined:?}"
-    );
+    for line in [
+        "sub log --group late --from time:-60",
+        "group create late from=time:-60",
+        "work log --group late --set group.from=time:-60 -- cat",
+    ] {
+        let refused = home.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(
+            refused.code == 2 && refused.stderr.contains("has no unit"),
+            "{line}: {refused:?}"
+        );
+    }
     assert_eq!(home.run(&["read", "log", "--from", "time:-60"]).code, 0);
     assert_eq!(home.run(&["read", "log", "--from", "time:-60s"]).stderr, "");
 }

@@ -417,7 +417,7 @@ impl RequestFields {
     }
 
     fn join(mut self) -> Result<Join, InvalidReason> {
-        let from = self.from.as_deref().map(str::parse).transpose();
+        let from = self.from.as_deref().map(Start::parse_with_unit).transpose();
         let max = self.max.unwrap_or(UNSETTLED_DEFAULT);
         if !(1..=UNSETTLED_MAX).contains(&max) {
             return Err(format!(

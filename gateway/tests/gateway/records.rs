@@ -346,8 +346,10 @@ async fn time_without_a_unit_is_refused_where_it_gives_up_records() {
     let deletion = admin.delete(&format!("{RECORDS}?before=time:-30")).await;
     let path = format!("{group}/reset");
     let reset = admin.post(&path, r#"{"to":"time:-30"}"#).await;
+    let start = r#"{"from":"time:-30"}"#;
+    let creation = admin.put("/v1/groups/late", start).await;
 
-    for refused in [deletion, reset] {
+    for refused in [deletion, reset, creation] {
         assert_eq!(refused.status, 400, "{refused:?}");
         let problem = refused.json();
         assert!(problem["detail"].as_str().unwrap().contains("has no unit"));

@@ -180,7 +180,7 @@ impl GroupOptions {
             }
             "commit" => self.commit = parse::word(text, Self::COMMITS)?,
             "commit_interval_ms" => self.commit_interval = parse::duration(text, MILLISECOND)?,
-            "from" => self.start_at(text.parse()?)?,
+            "from" => self.start_at(Start::parse_with_unit(text)?)?,
             shared if GroupSettings::has(shared) => self.share(shared, text.to_owned())?,
             _ => return Ok(false),
         }

@@ -64,21 +64,22 @@ impl Start {
         )
     }
 
-    /// Parses the position of a deletion or a reset. Unlike [`str::parse`], it refuses a time ago
-    /// without a unit: `time:-30` would give up all but the last 30 milliseconds.
+    /// Parses the position of a deletion, a reset or a new group. Unlike [`str::parse`], it refuses
+    /// a time ago without a unit: `time:-30` would give up all but the last 30 milliseconds.
     ///
     /// # Errors
     /// The text is no position, or lacks that unit.
     #[doc(hidden)]
     pub fn parse_with_unit(text: &str) -> Result<Self, String> {
-        let start = text.parse()?;
-
-        match (start, text.strip_prefix("time:-").map(str::trim)) {
-            (Self::Ago(ago), Some(number)) if !ago.is_zero() && !has_unit(number) => Err(format!(
+        if let Some(number) = text.strip_prefix("time:-").map(str::trim)
+            && !has_unit(number)
+            && !parse::duration(number, MILLISECOND)?.is_zero()
+        {
+            return Err(format!(
                 "`{text}` has no unit; write one, such as -{number}s or -{number}d"
-            )),
-            _ => Ok(start),
+            ));
         }
+        text.parse()
     }
 
     pub(crate) fn to_wire(self, wall_micros: u64) -> StartPosition {

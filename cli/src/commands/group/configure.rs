@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     name: String,
     /// Settings such as retry_attempts_max=3: retry_backoff_ms, dead_letter, release, priority, and
     /// for a new group order and from
-    #[arg(value_name = "SETTING=VALUE", value_parser = values::setting_pair)]
+    #[arg(value_name = "SETTING=VALUE", value_parser = values::pair)]
     settings: Vec<(String, String)>,
     /// Add a topic that the group consumes, so that it has a lag and holds back `release` even
     /// without members; may be repeated

@@ -154,8 +154,14 @@ impl Arguments {
         }
     }
 
-    /// The client refuses such a message too, but only after it has connected, and once for each.
+    /// The client would refuse a message only after it has connected, and once for each.
     fn check_times(&self) -> Result<(), Failure> {
+        if self.ttl == Some(Duration::ZERO) {
+            return Err(
+                Failure::usage("with a --ttl of 0, no consumer would get the messages")
+                    .with_help("leave out --ttl for messages that never expire"),
+            );
+        }
         if let (Some(delay), Some(ttl)) = (self.delay, self.ttl)
             && ttl <= delay
         {
