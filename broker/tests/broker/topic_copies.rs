@@ -88,6 +88,8 @@ impl CopySite {
         }
         for group in source.client.copies().groups().await.unwrap() {
             copies.restore_group(&group, true).await.unwrap();
+            let owning = copies.restore_group_owner(&group.name, &group.owner);
+            owning.await.unwrap();
             writer
                 .set_position(&group.name, state.positions.get(&group.name))
                 .await

@@ -23,7 +23,7 @@ pub(crate) fn home() -> Home {
     home.json(&arguments);
     let leaf = home.text_path("ca/brokers/broker-7");
     let config = format!(
-        "[node]\nid = 7\ncluster = 'try'\ndata_dir = '{}'\n\
+        "[node]\nid = 7\ncluster = 'try'\ninitial_access = 'open'\ndata_dir = '{}'\n\
          [listeners]\nclient = '127.0.0.1:0'\npeer = '127.0.0.1:0'\n\
          [tls]\npeer_ca_file = '{leaf}/ca.pem'\nclient_ca_file = '{leaf}/client-ca.pem'\n\
          cert_file = '{leaf}/cert.pem'\nkey_file = '{leaf}/key.pem'\n",

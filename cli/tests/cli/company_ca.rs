@@ -186,7 +186,7 @@ impl<'a> CompanyBrokers<'a> {
         let serve = |(id, port): (u16, u16)| {
             let (dir, peer) = (format!("broker-{id}"), port + 1);
             let config = format!(
-                "[node]\nid = {id}\ncluster = 'try'\ndata_dir = '{dir}/data'\n\
+                "[node]\nid = {id}\ncluster = 'try'\ninitial_access = 'open'\ndata_dir = '{dir}/data'\n\
                  [listeners]\nclient = '127.0.0.1:{port}'\npeer = '127.0.0.1:{peer}'\n\
                  advertise_client = '{host}:{port}'\n[gateway]\nlisten = '127.0.0.1:0'\n\
                  [tls]\npeer_ca_file = '{dir}/ca.pem'\nclient_ca_file = '{dir}/ca.pem'\ncert_file = '{dir}/cert.pem'\n\

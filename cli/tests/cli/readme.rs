@@ -46,6 +46,21 @@ fn block(text: &str, before: &str) -> String {
 /// Runs a script in `quorate dev`, in its own network namespace; returns `None` if this machine
 /// does not allow one.
 fn develop(test: &str, brokers: u8, script: &str) -> Option<CommandOutput> {
+    let start = format!("exec quorate dev --nodes {brokers} -- sh -ec \"$0\"");
+    isolate(test, &start, script)
+}
+
+/// Runs a script beside `quorate dev`, as in a second terminal.
+fn beside_dev(test: &str, script: &str) -> Option<CommandOutput> {
+    let start = "quorate dev --nodes 1 >&2 & dev=$!
+        until quorate topic list >&2; do kill -0 $dev || exit; sleep 0.1; done
+        sh -ec \"$0\"; status=$?
+        kill $dev; wait $dev; exit $status";
+    isolate(test, start, script)
+}
+
+/// Runs `start` in its own network namespace, with `script` as its `$0`.
+fn isolate(test: &str, start: &str, script: &str) -> Option<CommandOutput> {
     let home = Home::new();
     let isolated = ["unshare", "--user", "--map-root-user", "--net", "sh", "-c"];
     let begin = "ip link set lo up";
@@ -60,7 +75,7 @@ fn develop(test: &str, brokers: u8, script: &str) -> Option<CommandOutput> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = directories.into_iter().chain(std::env::split_paths(&path));
     let path: OsString = std::env::join_paths(path).unwrap();
-    let start = format!("{begin} && exec quorate dev --nodes {brokers} -- sh -ec \"$0\"");
+    let start = format!("{begin} || exit; {start}");
     let mut isolated = home.program(tool);
     isolated
         .args(options)
@@ -85,22 +100,15 @@ fn readme_program_connects_without_configuration() {
     }
     let name = "readme::readme_program_connects_without_configuration";
     let run = format!("{BE_THE_PROGRAM}=1 \"$PROGRAM\" {name} --exact --nocapture");
-    // Run the program as the command of `quorate dev`, and then as in another terminal, without its
-    // variables.
-    let script = format!(
-        "{run}; for set in $(env | grep -o '^QUORATE_[A-Z_]*'); do unset $set; done; {run}"
-    );
-    let Some(ran) = develop(name, 1, &script) else {
-        return;
-    };
-    assert_eq!(ran.code, 0, "{}", ran.stderr);
-    assert_eq!(
-        ran.stdout.matches("Some(\"hello\")").count(),
-        2,
-        "{}",
-        ran.stdout
-    );
-    assert!(ran.stdout.contains("duplicate: true"), "{}", ran.stdout);
+    let twice = format!("{run}; {run}");
+
+    for ran in [develop(name, 1, &twice), beside_dev(name, &twice)] {
+        let Some(ran) = ran else { return };
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+        let printed = ran.stdout.matches("Some(\"hello\")").count();
+        assert_eq!(printed, 2, "{}", ran.stdout);
+        assert!(ran.stdout.contains("duplicate: true"), "{}", ran.stdout);
+    }
 }
 
 #[quorate_tests::test]

@@ -177,7 +177,7 @@ impl Files {
                 [Port::Client, Port::Peer, Port::Gateway].map(|port| ports.first() + port as u16);
             let dir = format!("kept/brokers/broker-{id}");
             let config = format!(
-                "[node]\nid = {id}\ncluster = '{CLUSTER}'\ndata_dir = 'data-{id}'\n\
+                "[node]\nid = {id}\ncluster = '{CLUSTER}'\ninitial_access = 'open'\ndata_dir = 'data-{id}'\n\
                  [listeners]\nclient = '127.0.0.1:{client}'\npeer = '127.0.0.1:{peer}'\n\
                  [tls]\npeer_ca_file = 'peer-cas.pem'\nclient_ca_file = 'client-cas.pem'\n\
                  cert_file = '{dir}/cert.pem'\nkey_file = '{dir}/key.pem'\ncrl_file = 'crl.pem'\n\
