@@ -235,9 +235,11 @@ impl Authorizer {
             .inspect_err(|_| self.count_refusal(access.permission))?;
         // A rule that is suggested from this use must not give the client of a backup `consume`.
         let (permission, topic) = (access.permission, access.topic);
-        if self.rules().is_for_backup(principal, permission, topic) {
+        let rules = self.rules();
+        if rules.is_for_backup(principal, permission, topic) {
             self.used.note(principal, Permission::Backup, topic);
-        } else {
+        } else if permission != Permission::DescribeGroup || rules.monitors(principal) {
+            // Looking at groups would suggest `monitor` for a client that does without it.
             self.used.note(principal, permission, topic);
         }
         self.note_outsider(principal, access);

@@ -122,8 +122,8 @@ impl AccessDenied {
                 format!("it belongs to {application}; {advice}")
             }
             GroupOwner::Unclaimed => format!(
-                "it is kept for the first consumer of its topics that joins it; join it first, or \
-                 have an administrator reserve it: {}",
+                "it is kept for the first consumer of its topics that joins it, and only that one \
+                 may change it; an administrator can reserve it instead: {}",
                 allow_command(principal, group)
             ),
             GroupOwner::Shared => unreachable!("a shared group has no outsiders"),

@@ -115,6 +115,16 @@ async fn reader_of_the_topic_has_no_power_over_the_group() {
 }
 
 #[quorate_tests::test]
+async fn looking_at_groups_suggests_no_right_that_the_client_lacks() {
+    let shop = Shop::start(Brokers::new(1), 1).await;
+
+    shop.client("web").await.admin().groups().await.unwrap();
+
+    let used = shop.admin.admin().used_access().await.unwrap().used;
+    assert!(used.iter().all(|one| one.action != "monitor"), "{used:?}");
+}
+
+#[quorate_tests::test]
 async fn application_and_those_who_alter_its_topics_change_the_group() {
     let shop = Shop::start(Brokers::new(1), 1).await;
     let creator = shop.client("billing/1").await;

@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
     /// Maximum number of records on the page [default: 1000]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     limit: Option<u32>,
-    /// Continue after an earlier page: the value of its `next`
+    /// Continue after an earlier page: the value of its `next`. It replaces --from, but not --until
     #[arg(long, value_name = "CURSOR", conflicts_with = "from")]
     cursor: Option<String>,
 }
@@ -45,23 +45,27 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let mut settings = invocation.settings(&arguments.connection)?;
     settings.flag_if("read.partition", arguments.partition.map(|p| p.to_string()));
     settings.flag_if("read.from", arguments.from);
-    settings.flag_if("read.until", arguments.until);
+    settings.flag_if("read.until", arguments.until.clone());
     settings.flag_if("read.limit", arguments.limit.map(|limit| limit.to_string()));
     settings.flag_if("read.cursor", arguments.cursor);
-    runtime::run(read(&arguments.topic, &settings, &invocation.output))
+
+    let output = &invocation.output;
+    runtime::run(async {
+        let page = read(&arguments.topic, &settings, output).await?;
+        print(&page, arguments.until.as_deref(), output)?;
+        Ok(Exit::Done)
+    })
 }
 
-async fn read(topic: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
-    let page = settings
+async fn read(topic: &str, settings: &Settings, output: &Output) -> Result<Page, Failure> {
+    settings
         .with_client(async |client| {
             Ok(noting_delays(client, output, client.read(topic).into_future()).await?)
         })
-        .await?;
-    print(&page, output)?;
-    Ok(Exit::Done)
+        .await
 }
 
-fn print(page: &Page, output: &Output) -> Result<(), Failure> {
+fn print(page: &Page, until: Option<&str>, output: &Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.object(&PageView::from(page));
     }
@@ -69,7 +73,10 @@ fn print(page: &Page, output: &Output) -> Result<(), Failure> {
         record_line::print(output, record, Details::default())?;
     }
     if let Some(next) = &page.next {
-        output.note(format_args!("next page: --cursor {next}"));
+        // A cursor says where the next page begins, and not where the read ends.
+        let until = until.map(|end| format!(" --until {end}"));
+        let until = until.unwrap_or_default();
+        output.note(format_args!("next page: --cursor {next}{until}"));
     }
     Ok(())
 }

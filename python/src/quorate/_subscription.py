@@ -118,7 +118,7 @@ class Subscription(ClientResource):
         `time:T`, `last:N` or a time. If the task is cancelled, the subscription still moves.
         If a partition refuses the position, all continue where they were. After a timeout, each
         partition moves once its broker answers. If one then refuses, reading raises that error
-        once, and the partition delivers nothing until the next `seek`."""
+        once, and the subscription has ended until the next `seek`."""
         await self._seek(start, self._prefetched)
 
     async def _seek(self, start: _options.Position, prefetched: list[Record]) -> None:
@@ -200,7 +200,7 @@ def _close(handle: int) -> None:
 
 
 class Page(NamedTuple):
-    """A page of a partition's history."""
+    """A page of a topic's history."""
 
     records: list[Record]
     next: str | None
