@@ -58,6 +58,6 @@ function socketOf(state: GatewayState, gateway: string, token: string | undefine
   if (last && !last.hasEnded) return last;
 
   // A page sees no part of a message, so a large one on a slow link looks like silence.
-  const silenceMs = last?.wasSilent && last.wasOpen ? 2 * last.silenceMs : SILENCE_MAX_MS;
+  const silenceMs = last?.mayHaveBeenSlow ? 2 * last.silenceMs : SILENCE_MAX_MS;
   return (state.socket = new SharedSocket(gateway, token, openMs, silenceMs));
 }

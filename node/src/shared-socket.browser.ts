@@ -23,9 +23,10 @@ export class OldGateway extends Error {}
 export class SharedSocket {
   /** False if the socket could not be opened. */
   readonly opened: Promise<boolean>;
-  wasOpen = false;
   /** Whether it has ended because nothing arrived in time. */
   wasSilent = false;
+  /** Whether that silence may have been a large record, at which the last socket has ended too. */
+  mayHaveBeenSlow = false;
   readonly #end = new AbortController();
   #socket: WebSocket | undefined;
   #users = 0;
@@ -33,6 +34,8 @@ export class SharedSocket {
   #silentMs = 0;
   /** By their `client_id`, which is also the id of their request. */
   readonly #feeds = new Map<string, SocketFeed>();
+  /** The ids of those that continue after a position, and have not caught up. */
+  readonly #resuming = new Set<string>();
   /** The callers that wait for a reply. */
   readonly #replies = new Map<string, (reply: Message) => void>();
   #renewal: Promise<void> | undefined;
@@ -49,7 +52,7 @@ export class SharedSocket {
 
     const timer = setTimeout(() => this.#closeSilent(openMs), openMs);
     this.opened = untilAbort(this.#open(gateway), this.#end.signal)
-      .then(() => (this.wasOpen = true))
+      .then(() => true)
       .catch((error: unknown) => {
         this.#close(error);
         if (error instanceof Interruption) throw error;
@@ -80,12 +83,14 @@ export class SharedSocket {
     const start = async (after: string | undefined): Promise<void> => {
       const own = (id = String(++this.#lastId));
       this.#feeds.set(own, feed);
+      if (after !== undefined) this.#resuming.add(own);
       const partitions = partition === undefined ? undefined : [partition];
       await this.#ask(own, { type: 'subscribe', topic, client_id: own, background: true, raw: true, policy: 'pause', from, partitions, after });
     };
     const feed: SocketFeed = new SocketFeed({
       unsubscribe: () => {
         if (id === undefined || !this.#feeds.delete(id)) return;
+        this.#resuming.delete(id);
         this.#send({ type: 'unsubscribe', topic, client_id: id, request_id: `end-${id}` });
       },
       resubscribe: (after) => void start(after).catch((error: unknown) => feed.fail(error)),
@@ -121,6 +126,8 @@ export class SharedSocket {
     const protocols = this.token === undefined ? ['quorate'] : ['quorate', `bearer.${this.token}`];
     const socket = (this.#socket = new WebSocket(`${gateway.replace(/^http/, 'ws')}/v1/ws`, protocols));
     socket.onmessage = ({ data }: MessageEvent<string>): void => this.#receive(data);
+    // No `close` follows if the page's Content-Security-Policy forbids the socket.
+    socket.onerror = (): void => this.#close(lost('the connection is lost'));
     socket.onclose = ({ code, reason }): void => {
       const message = reason ? `the gateway has closed the connection: ${reason}` : 'the connection is lost';
       this.#close(code === POLICY_VIOLATION ? new Refusal(message, { code: 'ECONNRESET', retryable: true }, 401) : lost(message));
@@ -160,6 +167,7 @@ export class SharedSocket {
 
     const feed = this.#feeds.get(name);
     if (!feed || message.type === 'pong') return;
+    if (message.type === 'info' && message.msg === 'caught_up') this.#resuming.delete(name);
     if (message.type === 'error') feed.fail(errorOfMessage(message));
     else if (!isNotice(message)) feed.receive(message, text.length);
     else if (message.msg === 'topic_deleted') feed.fail(deleted(message.topic));
@@ -167,6 +175,7 @@ export class SharedSocket {
 
   #closeSilent(ms: number): void {
     this.wasSilent = true;
+    this.mayHaveBeenSlow = this.#resuming.size > 0;
     this.#close(new QuorateError(`no data for ${ms} ms`, { code: 'ETIMEDOUT', retryable: true }));
   }
 

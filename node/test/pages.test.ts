@@ -22,6 +22,7 @@ declare const entry: typeof Entry;
 declare const seen: { client: Entry.Client; values: Record<string, unknown[]>; states: string[]; errors: string[]; sockets: number };
 declare const document: { querySelector(selector: string): { textContent: string } | null };
 declare const location: { href: string };
+declare const watch: () => void;
 declare const showTopic: (topic: string) => void;
 
 const PAGE = `<script type="module">import * as entry from '/node_modules/quorate/dist/browser/index.js'; window.entry = entry</script>`;
@@ -54,7 +55,8 @@ const site = createServer((request, response) => {
   }
 
   response.setHeader('content-type', pathname.endsWith('.js') ? 'text/javascript' : 'text/html');
-  if (pathname === '/page') response.end(PAGE);
+  if (pathname === '/strict') response.setHeader('content-security-policy', `connect-src ${gateways.join(' ')}`);
+  if (['/page', '/strict'].includes(pathname)) response.end(PAGE);
   else readFile(`.${pathname}`).then((file) => response.end(file), () => response.writeHead(404).end());
 });
 site.on('upgrade', ({ url = '', headers }: IncomingMessage, socket: Duplex) => {
@@ -195,6 +197,32 @@ test('page knows when it is offline, and when it has caught up', async () => {
 
   await until(() => inPage(() => seen.states.length === 3));
   assert.deepEqual(await inPage(() => seen.states), ['caught up after 1', 'lost', 'caught up after 2']);
+});
+
+test('page does not wait for a socket that its policy forbids', async () => {
+  const [topic = ''] = await createTopics('policy', 1);
+  await open(`${origin}/strict`);
+
+  await follow(gateways[0] ?? '', [topic]);
+
+  // A socket that has failed is tried once more, and one that has timed out is not.
+  assert.equal(await inPage(() => seen.sockets), 2);
+});
+
+test('page notices each silence after the same time', async () => {
+  const [topic = ''] = await createTopics('silences', 1);
+  await open(`${origin}/page`);
+  await inPage(() => Object.assign(globalThis, { setInterval: (watch: () => void) => void Object.assign(globalThis, { watch }) }));
+  await follow(gateways[0] ?? '', [topic]);
+
+  for (const silences of [1, 2, 3]) {
+    // No message can arrive between these checks.
+    await inPage(() => Array.from({ length: 100 }, watch).length);
+    await until(() => inPage((silences) => seen.states.length > 2 * silences, silences));
+  }
+
+  const limits = await inPage(() => seen.errors.map((error) => /no data for (\d+) ms/.exec(error)?.[1]));
+  assert.deepEqual(limits, ['45000', '45000', '45000']);
 });
 
 test('slow loop gets each record once, and delays no other subscription', async () => {
