@@ -46,7 +46,8 @@ export class Credentials extends Tokens {
     if (file) {
       const origin = tokenFile ? '`tokenFile`' : 'QUORATE_GATEWAY_TOKEN_FILE';
       this.use(read(file, origin));
-      this.use(() => readFile(file, 'utf8').catch((error: unknown) => Promise.reject(unreadable(origin, error))));
+      // The file may be missing while it is replaced.
+      this.use(() => readFile(file, 'utf8').catch((error: unknown) => Promise.reject(unreadable(origin, error, true))));
     }
   }
 }
@@ -62,12 +63,12 @@ function read(path: string | URL, origin: string): string {
   try {
     return readFileSync(path, 'utf8');
   } catch (error) {
-    throw unreadable(origin, error);
+    throw unreadable(origin, error, false);
   }
 }
 
 /** Node's error has the path, which may be the secret itself. */
-function unreadable(origin: string, error: unknown): QuorateError {
+function unreadable(origin: string, error: unknown, retryable: boolean): QuorateError {
   const { code = 'EIO' } = error as NodeJS.ErrnoException;
-  return new QuorateError(`cannot read the file that ${origin} names: ${code}`, { code });
+  return new QuorateError(`cannot read the file that ${origin} names: ${code}`, { code, retryable });
 }

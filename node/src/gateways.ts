@@ -137,8 +137,8 @@ export class Gateways {
       if ('result' in tried) return tried.result;
       const { error, token } = tried;
       let isFinal = !error.retryable && !(error instanceof UnusableGateway);
-      if (this.#mayRenew(error)) {
-        this.credentials.refuse(token);
+      if (this.#mayRenew(error)) this.credentials.refuse(token);
+      if (this.#mayRenew(error) && isFinal) {
         // The source of an expired token may be late with the next one.
         isFinal = hasRenewed && expiryOf(token) > Date.now();
         hasRenewed = true;

@@ -20,7 +20,7 @@ export interface Work {
 }
 
 type Inherited = { name: string; value: string; ignored_because?: string };
-export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number };
+export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number; member?: string };
 type Notice = { type: 'info'; msg: 'gap' | 'draining'; topic: string; partition: number; from: number; to: number; reason: string };
 type Loss = { type: 'info'; msg: 'lost'; receipt: string };
 export type SocketMessage = (Delivery | ErrorMessage | Confirmation | Notice | Loss) & { request_id?: string };
@@ -43,6 +43,8 @@ export interface Connection {
 const UNCONFIRMED_MAX = 2_000;
 /** The wait before an answer is repeated that the gateway's limit of requests has refused. */
 const THROTTLED_PAUSE_MS = 200;
+/** How long after the reply to a batch's answers the jobs that replace it may take to arrive. */
+const REFILL_MS = 100;
 /** How often a member looks for a new token. */
 const TOKEN_CHECK_MS = 500;
 /** How long the records of a gateway that has died wait in partition order, without leases. */
@@ -64,6 +66,9 @@ export class Member {
   readonly #waiting = new WaitingJobs();
   #batchTimer: NodeJS.Timeout | undefined;
   #isBatchStarting = false;
+  /** Whether all slots were taken when the last handler ended, so that more jobs probably wait. */
+  #hasBacklog = false;
+  #confirmedAt = -Infinity;
   readonly #attempts: Attempts;
   /** By their receipts. */
   readonly #running = new Map<string, TakenJob & { handled: Promise<void> }>();
@@ -82,6 +87,8 @@ export class Member {
   #stopTimer: NodeJS.Timeout | undefined;
   #hasSentStop = false;
   #connection: Connection | undefined;
+  /** The token that the gateway has, or has refused for good. */
+  #sentToken: string | undefined;
   /** Runs while the member has no connection. */
   #leaseTimer: NodeJS.Timeout | undefined;
   #silentMs = 0;
@@ -132,7 +139,8 @@ export class Member {
   async serve(connection: Connection): Promise<void> {
     clearTimeout(this.#leaseTimer);
     this.#connection = connection;
-    const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
+    this.#sentToken = connection.token;
+    const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing() : undefined;
     const leaseMs = connection.reply.lease_ms;
     this.#hasLeases = leaseMs !== undefined;
     const watching = this.#watch(connection.socket, silenceMaxMs(leaseMs));
@@ -237,9 +245,9 @@ export class Member {
   }
 
   /** A connection ends with its token, which would interrupt the running jobs. */
-  #keepRenewing(sent: string | undefined): NodeJS.Timeout {
+  #keepRenewing(): NodeJS.Timeout {
     const renew = (token: string | undefined): void => {
-      if (token !== sent && this.#connection) this.#request('renew', { type: 'renew', token: (sent = token) });
+      if (token !== this.#sentToken && this.#connection) this.#request('renew', { type: 'renew', token: (this.#sentToken = token) });
     };
     const fail = (error: unknown): void => {
       // The next join throws it.
@@ -260,6 +268,8 @@ export class Member {
       if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);
     } else if (id === undefined) {
       if (message.type === 'error') throw fromRefusal(message);
+    } else if (message.type === 'error' && id === 'renew' && fromRefusal(message).retryable) {
+      this.#sentToken = undefined;
     } else if (message.type === 'error' && message.error.code === 'THROTTLED') {
       setTimeout(() => this.#send(id), THROTTLED_PAUSE_MS).unref();
     } else if (this.#extensions.has(id)) {
@@ -270,7 +280,7 @@ export class Member {
       const type = this.#requests.get(id)?.request.type ?? 'settle';
       if (message.type === 'error' && this.#isStopping) this.lostAtStop += this.#unconfirmed.get(id) ?? 0;
       this.#requests.delete(id);
-      this.#unconfirmed.delete(id);
+      if (this.#unconfirmed.delete(id)) this.#confirmedAt = performance.now();
 
       // The gateway still counts on the jobs that were ignored, and a new connection gets them.
       if (this.#waiting.noteReply(id) && message.type === 'error') this.#connection?.socket.abort();
@@ -332,14 +342,15 @@ export class Member {
   }
 
   /**
-   * A batch that is not full waits for the replies to the answers before it. By then the jobs that
-   * replace the answered ones have arrived.
+   * A batch that is not full waits for the jobs that replace the answered ones. In a work queue
+   * they come after the reply to the answers, because their leases are stored first.
    */
   #isBatchDue(waitMs: number): boolean {
     if (this.#running.size > 0 || this.#waiting.length === 0 || this.#isStopping) return false;
     if (this.#waiting.hasFullBatch(this.work.slots)) return this.#unconfirmedAnswers < UNCONFIRMED_MAX;
 
-    const leftMs = waitMs - this.#waiting.waitedMs;
+    const refillMs = this.#hasBacklog ? this.#confirmedAt + REFILL_MS - performance.now() : 0;
+    const leftMs = Math.max(waitMs - this.#waiting.waitedMs, refillMs);
     if (leftMs > 0) {
       this.#batchTimer ??= setTimeout(() => {
         this.#batchTimer = undefined;
@@ -373,6 +384,7 @@ export class Member {
       const returned = (): Answer[] => deliveries.map((delivery) => ({ delivery, kind: 'requeue' }));
       this.#answer(isCancelled ? returned() : await this.work.attempt(this.#attempts, [first, ...others]));
 
+      this.#hasBacklog = this.#running.size + this.#waiting.length >= this.work.slots;
       for (const { receipt } of deliveries) this.#running.delete(receipt);
       this.#advance();
     });

@@ -40,7 +40,7 @@ export async function errorOf(body: ReplyBody, status: number, phrase: string, t
   body.destroy();
   const message = `status ${status} ${phrase} from a proxy or another server`;
   if (status === 413) return new Refusal(message, { code: 'EPROTO' }, status);
-  if (status < 500 && status !== 429) return new UnusableGateway(message, { code: 'EPROTO' });
+  if (status < 500 && status !== 408 && status !== 429) return new UnusableGateway(message, { code: 'EPROTO' });
   return new QuorateError(message, { code: 'EPROTO', retryable: true, outcome: 'unknown' });
 }
 

@@ -6,7 +6,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import https from 'node:https';
 import { execFile } from 'node:child_process';
 import { EventEmitter, getEventListeners, once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { request as forward } from 'node:https';
 import { createRequire, syncBuiltinESMExports } from 'node:module';
@@ -27,6 +27,7 @@ const { chunks } = (await import(packageFile('http.js').href)) as typeof import(
 const { Credentials } = (await import(packageFile('credentials.js').href)) as typeof import('../dist/credentials.js');
 const { encode, partitionOf } = (await import(packageFile('message.js').href)) as typeof import('../dist/message.js');
 const { HandlerStarts } = (await import(packageFile('handler-starts.js').href)) as typeof import('../dist/handler-starts.js');
+const { Member } = (await import(packageFile('member.js').href)) as typeof import('../dist/member.js');
 const { frames } = (await import(packageFile('websocket.js').href)) as typeof import('../dist/websocket.js');
 
 const client = connect();
@@ -391,6 +392,105 @@ test('token function is asked after a refusal or its failure, and not for each c
   let asked = 0;
   await assert.rejects(connect({ token: () => `wrong-${++asked}` }).ping(), { retryable: false, message: /token is unknown/ });
   assert.equal(asked, 2);
+});
+
+test('refusals that can pass end no call, subscription or worker', async (t) => {
+  const unknownKey = JSON.stringify({ status: 401, code: 'QRT-0202', detail: 'unknown key', retryable: true, outcome: 'not_applied' });
+  let refusals = 0;
+  const { url } = await standIn(t, (_, response) => {
+    refusals++;
+    response.writeHead(401, { 'content-type': 'application/problem+json' }).end(unknownKey);
+  });
+  const refused = connect({ gateways: [url], token: () => token });
+
+  for (const start of [
+    (signal: AbortSignal): Promise<unknown> => refused.ping({ signal }),
+    (signal: AbortSignal): Promise<unknown> => refused.subscribe('any', { signal }).next(),
+    (signal: AbortSignal): Promise<unknown> => refused.run('any', ['any'], () => undefined, { signal }),
+  ]) {
+    const stop = new AbortController();
+    const ended = start(stop.signal).catch((error: unknown) => assert.equal(error, stop.signal.reason));
+    const wanted = refusals + 3;
+    while (refusals < wanted) await Promise.race([ended, sleep(10)]);
+    stop.abort();
+    await ended;
+  }
+});
+
+test('call is repeated after the status 408 of a proxy', async (t) => {
+  const statuses = [408, 200];
+  const { url } = await standIn(t, (_, response) => response.writeHead(statuses.shift() ?? 500).end('{}'));
+
+  await connect({ gateways: [url] }).ping();
+
+  assert.deepEqual(statuses, []);
+});
+
+test('missing token file is no final error', async () => {
+  const file = `${tokenFile}-missing`;
+  writeFileSync(file, token);
+  const credentials = new Credentials({ tokenFile: file }, 60_000, () => undefined);
+  rmSync(file);
+
+  credentials.refuse(token);
+
+  await assert.rejects(credentials.token(), { code: 'ETOKEN', retryable: true });
+});
+
+test('worker repeats a renewal whose refusal can pass', { timeout: 60_000 }, async (t) => {
+  const refusal = { type: 'error', request_id: 'renew', error: { code: 'UNAUTHORIZED', message: 'unknown key' }, retryable: true };
+  const stop = new AbortController();
+  let current = 'old';
+  /** The join, and then the renewals. */
+  let requests = 0;
+  const { url, server } = await standIn(t, () => undefined);
+  server.on('upgrade', (_, socket: Duplex) => {
+    current = 'new';
+    socket.on('data', (frame: Buffer) => frame[0] === 0x81 && requests++);
+    serveSocket(socket, [{ type: 'ack', lease_ms: 600_000 }], (write) => (requests > 2 ? stop.abort() : write(refusal)));
+  });
+  const expiring = (): string => `head.${Buffer.from('{"exp":1}').toString('base64url')}.${current}`;
+
+  await connect({ gateways: [url], token: expiring }).run('any', ['any'], () => undefined, { signal: stop.signal });
+});
+
+test('batch beside a backlog waits for the jobs that come after the reply to its answers', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  t.mock.method(performance, 'now', () => 0);
+  const messages = new PassThrough({ objectMode: true });
+  const receive = async (...received: object[]): Promise<void> => {
+    for (const message of received) messages.write(message);
+    // A batch starts in a later turn than the one in which its jobs arrive.
+    await setImmediate().then(() => setImmediate());
+  };
+  const job = (receipt: string): object => ({ ...JOB, receipt });
+  const batches: string[][] = [];
+  const handlers = new EventEmitter();
+  const member = new Member({ credentials: {} } as never, {
+    group: 'any',
+    slots: 3,
+    batchWaitMs: 0,
+    starts: { next: () => Promise.resolve() } as never,
+    async attempt(_, jobs) {
+      if (batches.push(jobs.map(({ delivery }) => delivery.receipt)) === 1) await once(handlers, 'finish');
+      return jobs.map(({ delivery }) => ({ delivery, kind: 'ack' }));
+    },
+  }, 0, undefined);
+  const socket = { send: () => undefined, ping: () => undefined };
+  const serving = member.serve({ socket, messages, reply: { lease_ms: 600_000 } } as never);
+
+  await receive(job('first'));
+  await receive(job('second'), job('third'));
+  handlers.emit('finish');
+  await receive();
+  await receive({ type: 'ack', request_id: 'first' });
+  await receive(job('replacement'));
+
+  await receive({ type: 'ack', request_id: 'second' });
+  messages.end();
+  await serving;
+  await member.close();
+  assert.deepEqual(batches, [['first'], ['second', 'third', 'replacement']]);
 });
 
 test('headers may be pairs, and forwarded ones replace none of the client', async () => {
