@@ -13,7 +13,6 @@ use crate::admin::survey::Survey;
 use crate::admin::{Admin, SendState};
 use crate::error::{Error, Result};
 use crate::group::group_name;
-use crate::runtime::timers::Timers;
 
 impl Admin {
     /// Redelivers the parked records of a consumer group, of one topic or of all. Returns their
@@ -101,7 +100,9 @@ impl Admin {
         op: Rpc<Question, Answer>,
         request: &Question,
     ) -> Result<Answer> {
-        let limit = self.handle.core.options.client.request_timeout;
+        let core = &self.handle.core;
+        let limit = core.options.client.request_timeout;
+        let silence = core.silence_timer();
         let mut asked = None;
         let mut sent = SendState::default();
         let exchange = self.exchange(
@@ -110,9 +111,12 @@ impl Admin {
             Some(broker),
             &mut asked,
             &mut sent,
+            &silence,
         );
-        let answer = self.handle.core.executor.timeout(limit, exchange).await;
-        let answer = answer.unwrap_or_else(|_| {
+        let answer = silence
+            .within(&core.executor, limit, Box::pin(exchange))
+            .await;
+        let answer = answer.unwrap_or_else(|| {
             let message = format!("broker {broker} did not answer within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))
         });

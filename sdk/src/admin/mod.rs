@@ -91,8 +91,9 @@ use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
 use crate::timeouts::retry::RETRY_MIN;
+use crate::timeouts::silence::SilenceTimer;
 
-/// How long a broker may take to answer before another one is asked.
+/// How long a broker may take to begin its answer before another one is asked.
 const ANSWER_LIMIT: Duration = Duration::from_millis(1500);
 /// Replaces `ANSWER_LIMIT` for a change, which a majority of brokers must commit.
 const CHANGE_LIMIT: Duration = Duration::from_millis(3500);
@@ -162,7 +163,10 @@ impl Admin {
     #[doc(hidden)]
     pub async fn request(&self, op: OpSpec, body: Bytes) -> Result<Bytes> {
         let mut sent = SendState::default();
-        let (body, _) = self.exchange(op, body, None, &mut None, &mut sent).await?;
+        let silence = self.handle.core.silence_timer();
+        let (body, _) = self
+            .exchange(op, body, None, &mut None, &mut sent, &silence)
+            .await?;
         Ok(body)
     }
 
@@ -314,8 +318,12 @@ impl Admin {
     ) -> Result<(Answer, TaggedFields)> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
-        let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent);
-        let Ok(reply) = self.handle.core.executor.timeout(limit, asking).await else {
+        let silence = core.silence_timer();
+        let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent, &silence);
+        let Some(reply) = silence
+            .within(&core.executor, limit, Box::pin(asking))
+            .await
+        else {
             let message = format!("no broker answered within {limit:?}");
             let reason = core.pool.no_broker().or_else(|| sent.last_error.take());
             return Err(Error::new(ErrorCode::TIMEOUT, message).because(reason));
@@ -333,6 +341,7 @@ impl Admin {
         question: Bytes,
         repeat: Repeat,
         sent: &mut SendState,
+        silence: &SilenceTimer,
     ) -> Result<(Bytes, TaggedFields)> {
         let core = &self.handle.core;
         let mut backoff = Backoff::new(RETRY_MIN, core.options.client.reconnect_max);
@@ -341,22 +350,21 @@ impl Admin {
             let other = failed
                 .and_then(|failed| core.pool.other_than(failed))
                 .map(|link| link.broker);
-            let asked = self.exchange(op, question.clone(), other, &mut failed, sent);
+            let asked = self.exchange(op, question.clone(), other, &mut failed, sent, silence);
             let asked = match repeat {
                 Repeat::Allowed => {
-                    self.handle
-                        .core
-                        .executor
-                        .timeout(answer_limit(op), asked)
-                        .await
+                    let limit = answer_limit(op);
+                    silence.begun_within(&core.executor, limit, asked).await
                 }
-                Repeat::Forbidden => Ok(asked.await),
+                Repeat::Forbidden => Some(asked.await),
             };
             let error = match asked {
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) => sent.last_error.insert(error).clone(),
-                Err(_) => Error::new(ErrorCode::TIMEOUT, "no broker answered in time"),
+                Some(Ok(reply)) => return Ok(reply),
+                Some(Err(error)) => sent.last_error.insert(error).clone(),
+                None => Error::new(ErrorCode::TIMEOUT, "no broker answered in time"),
             };
+
+            silence.note_failed_attempt();
             if !error.is_retryable() || (sent.maybe_applied && repeat == Repeat::Forbidden) {
                 return Err(error);
             }
@@ -398,16 +406,28 @@ impl Admin {
         op: Rpc<Question, Answer>,
         question: &Question,
     ) -> Result<(Answer, TaggedFields)> {
-        let pool = &self.handle.core.pool;
-        pool.look_up(broker).await;
+        let core = &self.handle.core;
+        core.pool.look_up(broker).await;
+
+        let silence = core.silence_timer();
         let mut asked = None;
         let mut sent = SendState::default();
         let question = question.to_bytes();
-        let exchange = self.exchange(op.spec, question, Some(broker), &mut asked, &mut sent);
-        let Ok(reply) = self.handle.core.executor.timeout(limit, exchange).await else {
+        let exchange = self.exchange(
+            op.spec,
+            question,
+            Some(broker),
+            &mut asked,
+            &mut sent,
+            &silence,
+        );
+        let Some(reply) = silence
+            .within(&core.executor, limit, Box::pin(exchange))
+            .await
+        else {
             let message = format!("broker {broker} did not answer in time");
             let error = Error::new(ErrorCode::TIMEOUT, message);
-            return Err(error.because(pool.missing_connection(broker)));
+            return Err(error.because(core.pool.missing_connection(broker)));
         };
         let (body, fields) = reply?;
         Ok((Answer::from_bytes(&body).map_err(malformed)?, fields))
@@ -421,6 +441,7 @@ impl Admin {
         broker: Option<BrokerId>,
         asked: &mut Option<BrokerId>,
         sent: &mut SendState,
+        silence: &SilenceTimer,
     ) -> Result<(Bytes, TaggedFields)> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
@@ -448,6 +469,7 @@ impl Admin {
             })?,
         };
         let (mut sender, mut receiver) = link.open_raw(&open, PRIORITY_ADMIN).await?;
+        receiver.report_to(silence);
         // The timeout drops this future at any await, so the state is noted before.
         let earlier = std::mem::replace(&mut sent.maybe_applied, true);
         sender.send(&request).await?;
@@ -477,7 +499,7 @@ pub(crate) fn malformed(error: DecodeError) -> Error {
     Error::new(error.code(), error.to_string())
 }
 
-/// How long one broker may take to answer before another one is asked.
+/// How long one broker may take to begin its answer before another one is asked.
 const fn answer_limit(op: OpSpec) -> Duration {
     match op.effect {
         OpEffect::Read => ANSWER_LIMIT,

@@ -201,7 +201,7 @@ impl Admin {
         core.refresh_brokers().await?;
         let brokers = core.pool.brokers();
         join_all(brokers.iter().map(|broker| core.pool.look_up(broker.id))).await;
-        let began = core.clock.monotonic();
+        let silence = core.silence_timer();
         let limit = core.options.client.request_timeout;
         let ask = |broker, pause| async move {
             core.executor.sleep(pause).await;
@@ -227,9 +227,8 @@ impl Admin {
                 // A broker that is down leads nothing.
                 (false, None) => ANSWER_WAIT,
             };
-            let left = patience.saturating_sub(core.clock.monotonic().saturating_sub(began));
-            let next = core.executor.timeout(left, asking.next());
-            let Ok(Some((broker, answer))) = next.await else {
+            let next = silence.within(&core.executor, patience, asking.next());
+            let Some(Some((broker, answer))) = next.await else {
                 if !answers.is_empty() {
                     return Ok(survey);
                 }

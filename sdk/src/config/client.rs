@@ -212,7 +212,7 @@ impl ClientOptions {
         OptionKey::new(
             "request_timeout_ms",
             "5000",
-            "how long a request may take, including retries; for a read or a copy, how long it may make no progress",
+            "how long a request may take, including retries; for a read, a copy or a large answer, how long it may make no progress",
         ),
         OptionKey::new(
             "reconnect_ms_min",

@@ -135,15 +135,24 @@ impl FrameReceiver {
                 None => return Ok(None),
             },
         };
+        let has_new_bytes = !self.chunks.is_empty();
+        let is_whole = self.gather(header.body_len_usize());
+        let is_data = match header.kind {
+            Kind::RECORDS | Kind::POSITION_PIECE => true,
+            // A whole reply ends its call, or is a refusal.
+            Kind::REPLY => !is_whole,
+            _ => false,
+        };
         if let Some(silence) = &self.silence
-            && !self.chunks.is_empty()
-            && matches!(header.kind, Kind::RECORDS | Kind::POSITION_PIECE)
+            && has_new_bytes
+            && is_data
         {
             silence.note_progress();
         }
-        if !self.gather(header.body_len_usize()) {
+        if !is_whole {
             return Ok(None);
         }
+
         self.arriving_since = None;
         self.header = None;
         let mut body = std::mem::take(&mut self.body).freeze();

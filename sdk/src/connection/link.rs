@@ -25,9 +25,9 @@ use crate::connection::tunnel::TunnelSocket;
 use crate::error::{Error, Result};
 use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
-use crate::runtime::timers::Timers;
 use crate::stats::LinkStats;
 use crate::timeouts::congested_time::CongestedTime;
+use crate::timeouts::silence::SilenceTimer;
 
 /// How many requests may wait for the control task.
 pub(super) const REQUESTS_MAX: usize = 64;
@@ -360,7 +360,11 @@ impl Link {
             let unanswered = |_| gone().with_outcome(Outcome::Unknown);
             answered.await.map_err(unanswered)?
         };
-        let Ok(reply) = self.executor.timeout(timeout, exchange).await else {
+
+        // A large reply on a narrow link counts as congestion, which extends the limit.
+        let (_, clock) = self.greeted;
+        let silence = SilenceTimer::start(clock, self.congested.clone());
+        let Some(reply) = silence.within(&self.executor, timeout, exchange).await else {
             let message = format!("{} did not answer within {timeout:?}", self.address);
             return Err(Error::new(ErrorCode::TIMEOUT, message).with_outcome(Outcome::Unknown));
         };

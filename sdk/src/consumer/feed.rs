@@ -52,7 +52,6 @@ use crate::error::{Error, Result};
 use crate::event::{Event, QuotaLimit};
 use crate::record::{Gap, GapReason};
 use crate::routing::leadership::LeaderAttempts;
-use crate::timeouts::silence::SilenceTimer;
 use crate::topology::PartitionRef;
 
 /// The shortest and the longest time between two time marks.
@@ -372,7 +371,7 @@ impl Feed {
             topic: self.topic_id,
             partition: queue.id,
         };
-        let silence = SilenceTimer::new(core.clock, core.pool.congested(), core.clock.monotonic());
+        let silence = core.silence_timer();
         if source == FeedSource::Follower {
             stream.receiver.report_to(&silence);
         }

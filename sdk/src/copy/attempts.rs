@@ -27,7 +27,7 @@ impl<'a> TimedAttempts<'a> {
         Self {
             of,
             attempts: LeaderAttempts::new(core),
-            silence: SilenceTimer::new(core.clock, core.pool.congested(), core.clock.monotonic()),
+            silence: core.silence_timer(),
             failure: None,
         }
     }

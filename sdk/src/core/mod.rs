@@ -36,6 +36,7 @@ use crate::runtime::exit::ExitWait;
 use crate::runtime::random::{random, random_id};
 use crate::runtime::timers::Timers;
 use crate::stats::Counters;
+use crate::timeouts::silence::SilenceTimer;
 use crate::timeouts::throttling::Throttling;
 use crate::topology::Topology;
 
@@ -255,6 +256,11 @@ impl Core {
             .await
     }
 
+    /// The timer for a call that begins now.
+    pub(crate) fn silence_timer(&self) -> SilenceTimer {
+        SilenceTimer::start(self.clock, self.pool.congested())
+    }
+
     /// The client without a caller. It keeps the topology, which all callers share.
     fn own(&self) -> Self {
         Self {
@@ -296,8 +302,9 @@ impl Core {
             let _turn = self.asking.acquire(name.to_owned()).await;
             self.find_topic(&valid, create).await
         });
-        let found = self.executor.timeout(self.pool.request_timeout(), in_turn);
-        found.await.unwrap_or_else(|_| Err(self.pool.no_answer()))
+        let silence = self.silence_timer();
+        let found = silence.within(&self.executor, self.pool.request_timeout(), in_turn);
+        found.await.unwrap_or_else(|| Err(self.pool.no_answer()))
     }
 
     async fn find_topic(&self, name: &TopicName, create: bool) -> Result<Arc<TopicInfo>> {
@@ -562,10 +569,10 @@ impl Core {
             }
         };
         let asked = self
-            .executor
-            .timeout(limit, asking)
+            .silence_timer()
+            .within(&self.executor, limit, Box::pin(asking))
             .await
-            .unwrap_or_else(|_| Err(last.unwrap_or_else(|| self.pool.no_answer())));
+            .unwrap_or_else(|| Err(last.unwrap_or_else(|| self.pool.no_answer())));
         asked.map_err(|error| {
             if open {
                 error.with_outcome(Outcome::Unknown)

@@ -52,6 +52,11 @@ impl SilenceTimer {
         }
     }
 
+    /// For a call that begins now.
+    pub(crate) fn start(clock: Clock, congested: CongestedTime) -> Self {
+        Self::new(clock, congested, clock.monotonic())
+    }
+
     pub(crate) fn note_progress(&self) {
         let mut state = self.state.lock();
         state.attempt_has_progress = true;
@@ -103,6 +108,25 @@ impl SilenceTimer {
             if self.end(limit) == end {
                 return None;
             }
+        }
+    }
+
+    /// Awaits one attempt of the call. `None`: it has made no progress within `limit`. After its
+    /// first progress, only the limit of the whole call applies.
+    pub(crate) async fn begun_within<T>(
+        &self,
+        executor: &ClientRuntime,
+        limit: Duration,
+        attempt: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut attempt = pin!(attempt);
+        let waiting = Self::start(self.clock, self.congested.clone());
+        let done = waiting.within(executor, limit, &mut attempt).await;
+
+        let has_begun = self.state.lock().attempt_has_progress;
+        match done {
+            None if has_begun => Some(attempt.await),
+            done => done,
         }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate::{AckLevel, BrokerId, Client, Error, ErrorKind, Flush, Outcome, PartitionId, Start};
 use quorate_protocol::Op;
+use quorate_tests::Nat;
 
 use crate::fake::FakeCluster;
 use crate::setup::{BrokerFiles, broker_and_client};
@@ -171,4 +172,57 @@ async fn producer_names_say_that_a_broker_is_too_old() {
         assert_eq!(error.code(), quorate::ErrorCode::UNSUPPORTED_VERSION);
         assert!(error.to_string().contains("before 0.5"), "{error}");
     }
+}
+
+/// The link of [`narrow_client`] carries this in 4 s, which is twice the client's request timeout.
+const LARGE_ANSWER_BYTES: usize = 20_000;
+/// Of the note of a rule, or the name of a topic.
+const TEXT_BYTES: usize = 125;
+
+async fn narrow_client(files: &BrokerFiles, link: &Nat) -> Client {
+    const MTU: usize = 1_500;
+    link.filter_answers(|datagram| Vec::from_iter((datagram.len() <= MTU).then_some(datagram)));
+    let builder = files.builder(link.address());
+    let client = builder.request_timeout(Duration::from_secs(2)).await;
+
+    link.limit_answers(5_000);
+    client.unwrap()
+}
+
+#[quorate_tests::test]
+async fn large_answer_on_its_own_stream_outlasts_the_request_timeout() {
+    let files = BrokerFiles::new();
+    let (setup, near) = broker_and_client(files.clone()).await;
+    let mut change = near.admin().change_access();
+    for number in 0..LARGE_ANSWER_BYTES / TEXT_BYTES {
+        let rule = change.allow(&format!("client/service-{number}"), "publish", "orders");
+        change = rule.note(&"x".repeat(TEXT_BYTES));
+    }
+    change.await.unwrap();
+    let link = Nat::start(setup.broker.client_address()).await;
+    let far = narrow_client(&files, &link).await;
+
+    let listed = far.admin().access_rules().await.unwrap();
+
+    assert!(listed.rules.len() >= LARGE_ANSWER_BYTES / TEXT_BYTES);
+}
+
+#[quorate_tests::test]
+async fn large_answer_on_the_control_stream_outlasts_the_request_timeout() {
+    let files = BrokerFiles::new();
+    let (setup, near) = broker_and_client(files.clone()).await;
+    let admin = near.admin();
+    let mut group = admin.create_group("billing");
+    for number in 0..LARGE_ANSWER_BYTES / TEXT_BYTES {
+        let name = format!("{number:x<TEXT_BYTES$}");
+        admin.create_topic(&name).partitions(1).await.unwrap();
+        group = group.topic(&name);
+    }
+    group.await.unwrap();
+    let link = Nat::start(setup.broker.client_address()).await;
+    let far = narrow_client(&files, &link).await;
+
+    let described = far.admin().group("billing").await.unwrap();
+
+    assert_eq!(described.partitions.len(), LARGE_ANSWER_BYTES / TEXT_BYTES);
 }
