@@ -170,7 +170,11 @@ async fn keys_for_jwts_change_without_a_restart() {
         broker.holder_of(&json!({})),
         broker.holder(&next.sign(&json!({}))),
     );
-    assert_eq!(new.request(RECORDS, "").await.0, 401);
+    let (status, body) = new.request(RECORDS, "").await;
+    assert!(
+        status == 401 && body.contains(r#""retryable":true"#),
+        "{body}"
+    );
     let stream = old.follow(RECORDS).await;
 
     std::fs::write(&file, "<html>").unwrap();

@@ -24,6 +24,30 @@ pub(crate) fn is_jwt(token: &str) -> bool {
     token.matches('.').count() >= 2
 }
 
+/// Why a token is refused.
+#[derive(Debug)]
+pub(crate) struct JwtRefusal {
+    pub(crate) reason: String,
+    /// Whether the same token may be accepted later, once its key or its time has come.
+    pub(crate) may_pass: bool,
+}
+
+impl JwtRefusal {
+    pub(crate) fn lasting(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            may_pass: false,
+        }
+    }
+
+    fn passing(reason: &str) -> Self {
+        Self {
+            reason: reason.to_owned(),
+            may_pass: true,
+        }
+    }
+}
+
 /// Verifies the tokens of one issuer.
 #[derive(Debug)]
 pub(crate) struct JwtVerifier {
@@ -48,21 +72,24 @@ impl JwtVerifier {
     }
 
     /// The claims of a token, or why it is refused. `now` is the Unix time.
-    pub(crate) fn verify(&self, token: &str, now: Duration) -> Result<JwtClaims, String> {
-        let header = jsonwebtoken::decode_header(token).map_err(
-            |_| "it is malformed, encrypted or unsigned; it must be signed with RS256 or ES256",
-        )?;
+    pub(crate) fn verify(&self, token: &str, now: Duration) -> Result<JwtClaims, JwtRefusal> {
+        let header = jsonwebtoken::decode_header(token).map_err(|_| {
+            JwtRefusal::lasting(
+                "it is malformed, encrypted or unsigned; it must be signed with RS256 or ES256",
+            )
+        })?;
         let algorithm = header.alg;
         if !matches!(algorithm, Algorithm::RS256 | Algorithm::ES256) {
-            return Err(format!(
+            return Err(JwtRefusal::lasting(format!(
                 "its algorithm is {algorithm:?}; it must be signed with RS256 or ES256"
-            ));
+            )));
         }
         if header.typ.as_deref().is_some_and(has_other_purpose) {
-            return Err(
-                "its `typ` is for another purpose; send an access token or an ID token".to_owned(),
-            );
+            return Err(JwtRefusal::lasting(
+                "its `typ` is for another purpose; send an access token or an ID token",
+            ));
         }
+
         let mut validation = Validation::new(algorithm);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         validation.set_issuer(&[&self.settings.issuer]);
@@ -71,33 +98,42 @@ impl JwtVerifier {
         validation.validate_aud = true;
         validation.validate_nbf = true;
         validation.leeway = TOLERANCE.as_secs();
+
         let keys = self.keys.read();
         let candidates = keys.iter().filter(|key| {
             let ids = key.id.as_ref().zip(header.kid.as_ref());
             key.algorithm == algorithm && ids.is_none_or(|(own, wanted)| own == wanted)
         });
         let mut reason = "gateway.jwt.keys_file has no key with its `kid` and algorithm; download the issuer's keys again";
+        let mut is_key_listed = false;
         for key in candidates {
             match jsonwebtoken::decode(token, &key.key, &validation) {
                 Ok(verified) => return claims(&verified.claims, key, now),
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {
                     reason = "its signature is not that of a key in gateway.jwt.keys_file";
+                    is_key_listed |= key.id.is_some() && header.kid.is_some();
                 }
-                Err(error) => return Err(self.reason(&error)),
+                Err(error) => return Err(self.refusal(&error)),
             }
         }
-        Err(reason.to_owned())
+
+        // An issuer may sign with a new key before the file has it.
+        if is_key_listed || !claims_to_be_current(token, now) {
+            return Err(JwtRefusal::lasting(reason));
+        }
+        Err(JwtRefusal::passing(reason))
     }
 
     /// The library checks claims only after the signature, so strangers do not learn the settings.
-    fn reason(&self, error: &Error) -> String {
+    fn refusal(&self, error: &Error) -> JwtRefusal {
         let JwtSettings {
             issuer, audience, ..
         } = &self.settings;
-        match error.kind() {
+        JwtRefusal::lasting(match error.kind() {
             ErrorKind::ExpiredSignature => "it has expired; get a new one".to_owned(),
             ErrorKind::ImmatureSignature => {
-                "its `nbf` is in the future; check the clocks of issuer and broker".to_owned()
+                let reason = "its `nbf` is in the future; check the clocks of issuer and broker";
+                return JwtRefusal::passing(reason);
             }
             ErrorKind::InvalidIssuer => {
                 format!("its issuer is not `{issuer}` (gateway.jwt.issuer)")
@@ -109,7 +145,7 @@ impl JwtVerifier {
                 format!("it has no valid claim `{claim}`")
             }
             _ => "its header, its claims or its signature are malformed".to_owned(),
-        }
+        })
     }
 
     /// Whether the key that has verified these claims is still in the file.
@@ -169,28 +205,40 @@ fn has_other_purpose(media_type: &str) -> bool {
     kind.is_some_and(|kind| !["at", "id_token"].contains(&kind))
 }
 
-fn claims(all: &Map<String, Value>, key: &JwtKey, now: Duration) -> Result<JwtClaims, String> {
+/// Whether the `exp` of a token has not passed. Nothing is verified, so this admits no caller.
+fn claims_to_be_current(token: &str, now: Duration) -> bool {
+    let all = jsonwebtoken::dangerous::insecure_decode::<Value>(token);
+    let expires = all.ok().and_then(|all| all.claims.get("exp")?.as_f64());
+    expires.is_some_and(|expires| expires >= now.saturating_sub(TOLERANCE).as_secs_f64())
+}
+
+fn claims(all: &Map<String, Value>, key: &JwtKey, now: Duration) -> Result<JwtClaims, JwtRefusal> {
     let time = |name: &str| {
         let seconds = all.get(name).and_then(Value::as_f64);
         let time = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        time.ok_or_else(|| format!("it has no valid claim `{name}`"))
+        time.ok_or_else(|| JwtRefusal::lasting(format!("it has no valid claim `{name}`")))
     };
     let expires = time("exp")?;
     let issued = all.contains_key("iat").then(|| time("iat")).transpose()?;
+
     // Such a token would outlast a revocation.
     if issued.is_some_and(|issued| issued > now + TOLERANCE) {
-        return Err("its `iat` is in the future; check the clocks of issuer and broker".to_owned());
+        return Err(JwtRefusal::passing(
+            "its `iat` is in the future; check the clocks of issuer and broker",
+        ));
     }
     if all.get("cnf").is_some_and(|key| !key.is_null()) {
-        return Err("its `cnf` binds it to a key, which the gateway cannot check; ask the issuer for a bearer token".to_owned());
+        return Err(JwtRefusal::lasting(
+            "its `cnf` binds it to a key, which the gateway cannot check; ask the issuer for a bearer token",
+        ));
     }
     // Such tokens need not have a `typ`.
     if all.get("events").is_some_and(Value::is_object) {
-        return Err(
-            "its `events` report a logout or another event; send an access token or an ID token"
-                .to_owned(),
-        );
+        return Err(JwtRefusal::lasting(
+            "its `events` report a logout or another event; send an access token or an ID token",
+        ));
     }
+
     let mut values = BTreeMap::new();
     add_claims("", all, &mut values);
     Ok(JwtClaims {
@@ -299,7 +347,7 @@ mod tests {
             (json!({"iat": -1}), "no valid claim `iat`"),
         ] {
             let refused = verifier.verify(&sign(&key, Some("a"), &changes), now);
-            let reason = refused.unwrap_err();
+            let reason = refused.unwrap_err().reason;
             assert!(reason.contains(cause), "{changes}: {reason}");
         }
     }
@@ -326,8 +374,30 @@ mod tests {
             (unsigned, "unsigned"),
             ("a.b.c.d.e".to_owned(), "malformed"),
         ] {
-            let reason = verifier.verify(&token, unix_time()).unwrap_err();
+            let reason = verifier.verify(&token, unix_time()).unwrap_err().reason;
             assert!(reason.contains(cause), "{token}: {reason}");
+        }
+    }
+
+    #[test]
+    fn refusal_may_pass_only_if_a_new_key_or_time_can_end_it() {
+        let (key, entry) = new_key("old");
+        let (next, _) = new_key("next");
+        let verifier = verifier(&[entry]);
+        let now = unix_time();
+        let later = now.as_secs() + 600;
+
+        for (signer, id, changes, may_pass) in [
+            (&next, Some("next"), json!({}), true),
+            (&next, None, json!({}), true),
+            (&key, Some("old"), json!({"nbf": later}), true),
+            (&key, Some("old"), json!({"iat": later}), true),
+            (&next, Some("next"), json!({"exp": 1}), false),
+            (&next, Some("old"), json!({}), false),
+            (&key, Some("old"), json!({"aud": "test"}), false),
+        ] {
+            let refused = verifier.verify(&sign(signer, id, &changes), now);
+            assert_eq!(refused.unwrap_err().may_pass, may_pass, "{id:?} {changes}");
         }
     }
 

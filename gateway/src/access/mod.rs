@@ -14,7 +14,7 @@ mod origins;
 mod rate_limiter;
 mod tokens;
 
-pub(crate) use crate::access::jwt::{JwtVerifier, TOLERANCE as JWT_TOLERANCE, is_jwt};
+pub(crate) use crate::access::jwt::{JwtRefusal, JwtVerifier, TOLERANCE as JWT_TOLERANCE, is_jwt};
 pub(crate) use crate::access::login_cookie::LoginCookies;
 pub(crate) use crate::access::login_links::LoginLinks;
 pub(crate) use crate::access::logouts::Logouts;

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, header};
 use quorate_net::clients::ListedConnection;
 use quorate_protocol::internal::hex;
 
-use crate::access::{JWT_TOLERANCE, hash, is_jwt};
+use crate::access::{FILE_CHECK_INTERVAL, JWT_TOLERANCE, JwtRefusal, hash, is_jwt};
 use crate::app::App;
 use crate::host::Caller;
 use crate::listener::ConnectionInfo;
@@ -96,8 +96,7 @@ async fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
     let listed = || Some(app.tokens().caller(token)?.with_token(&hash));
     match listed().or_else(stored) {
         Some(caller) => Ok(caller),
-        None if is_jwt(token) => by_jwt(token, app)
-            .map_err(|reason| Problem::unauthorized(format!("this JWT is refused: {reason}"))),
+        None if is_jwt(token) => by_jwt(token, app).map_err(jwt_problem),
         None => {
             // The token may have been added a moment ago, to the file or to the metadata.
             app.tokens().catch_up(app.host());
@@ -110,12 +109,22 @@ async fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
     }
 }
 
-fn by_jwt(token: &str, app: &App) -> Result<Caller, String> {
+fn jwt_problem(JwtRefusal { reason, may_pass }: JwtRefusal) -> Problem {
+    let problem = Problem::unauthorized(format!("this JWT is refused: {reason}"));
+    if may_pass {
+        problem.with_retry_after(FILE_CHECK_INTERVAL)
+    } else {
+        problem
+    }
+}
+
+fn by_jwt(token: &str, app: &App) -> Result<Caller, JwtRefusal> {
     let verifier = app
         .jwt()
-        .ok_or("this broker's configuration has no [gateway.jwt]")?;
+        .ok_or_else(|| JwtRefusal::lasting("this broker's configuration has no [gateway.jwt]"))?;
     let claims = verifier.verify(token, app.clock().wall())?;
-    let caller = app.host().identify_jwt(&claims)?.with_jwt(claims);
+    let identified = app.host().identify_jwt(&claims);
+    let caller = identified.map_err(JwtRefusal::lasting)?.with_jwt(claims);
     // The issuer's clock may be ahead, and a token from before a revocation must not outlast it.
     let earliest = caller.issued().map(|iat| iat.saturating_sub(JWT_TOLERANCE));
     Ok(caller.issued_at(earliest))
