@@ -239,7 +239,10 @@ fn check_certificate(config: &Config) -> Result<(), Failure> {
     if report.not_after <= clock::wall() {
         let until = quorate_json::seconds(report.not_after);
         let message = format!("`tls.cert_file` {path} expired {until}");
-        return Err(Failure::identity(message).with_help(help));
+        // No usage error, after which a service stays off: after a long downtime, the agent that
+        // renews the file may start later than the broker.
+        let failure = Failure::local(message).with_code(quorate::ErrorCode::IDENTITY_FILES);
+        return Err(failure.with_help(help));
     }
     Ok(())
 }

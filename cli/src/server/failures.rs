@@ -1,13 +1,17 @@
 //! Maps each reason why a broker fails to start or crashes to an exit status and a next step.
 
-use quorate_broker::StartError;
+use std::io::ErrorKind;
+
 use quorate_broker::metadata::MetadataStartError;
 use quorate_broker::transport::{BindError, TlsConfigError};
+use quorate_broker::{RenewalError, StartError};
 
 use crate::failure::{Exit, Failure};
 
 pub(super) const IDENTITY_HELP: &str =
     "check the files in [tls]; `quorate cert show FILE` shows their content";
+const SPACE_HELP: &str =
+    "free some space, or raise the quota or limit in the message, then start again";
 const REMOVED_HELP: &str = "leave it off; to use it again, empty its data directory, run `quorate cluster add` for it (`quorate \
      cluster replace` if `quorate cluster status` lists it), then `quorate cluster rejoin` on this host";
 
@@ -47,6 +51,11 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
         StartError::Listen(BindError::Tls(error @ TlsConfigError::IdentityRules { .. })) => Failure::identity(error.to_string())
             .with_help("correct [[identity]]; `quorate cert show FILE --config FILE` applies the rules to a certificate"),
         StartError::Listen(BindError::Tls(error)) => Failure::identity(error.to_string()).with_help(IDENTITY_HELP),
+        StartError::Renewal(RenewalError::Write { source, .. })
+            if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
+        {
+            Failure::local(message).with_help(SPACE_HELP)
+        }
         StartError::Certificates(_) | StartError::Renewal(_) => {
             Failure::identity(message).with_help(IDENTITY_HELP)
         }
@@ -55,8 +64,7 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
         error if error.is_in_use() => Failure::local(message).with_help(
             "the broker is probably running already: see `quorate cluster status`; a second broker needs another node.data_dir",
         ),
-        error if error.is_temporary() => Failure::local(message)
-            .with_help("free some space, or raise the quota or limit in the message, then start again"),
+        error if error.is_temporary() => Failure::local(message).with_help(SPACE_HELP),
         error if error.is_copied_folder() => Failure::local(message).with_help(
             "start the broker on the original directory; if that is lost, empty this one and run `quorate cluster replace`, \
              then `quorate cluster rejoin` on this host; or use --accept-copy if it acknowledged nothing after the copy was made",
@@ -96,4 +104,23 @@ pub(super) fn broker_failed(exit: quorate_broker::Exit) -> Failure {
         }
     };
     Failure::new(quorate::ErrorCode::INTERNAL, exit, message).with_help(help)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_disk_at_a_renewal_is_no_usage_error() {
+        let exit_after = |kind: ErrorKind| {
+            let error = RenewalError::Write {
+                path: "cert.pem".into(),
+                source: kind.into(),
+            };
+            start_failed(&error.into()).exit()
+        };
+
+        assert_eq!(exit_after(ErrorKind::StorageFull), Exit::Failed);
+        assert_eq!(exit_after(ErrorKind::PermissionDenied), Exit::Usage);
+    }
 }

@@ -1,7 +1,9 @@
 //! `serve`: configuration errors, and a single broker.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 
+use quorate_tests::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -181,6 +183,41 @@ fn broker_stops_on_sigterm_and_restarts_from_its_data() {
         assert_eq!(list["topics"], serde_json::json!([]));
         assert_eq!(broker.end(Signal::TERM), Some(0));
     }
+}
+
+/// A service manager starts the broker again after this exit status.
+const RESTARTED: i32 = 1;
+
+#[quorate_tests::test]
+fn start_can_be_repeated_when_the_address_of_the_gateway_is_taken() {
+    let home = home();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listen = format!("--set=gateway.listen={}", taken.local_addr().unwrap());
+
+    let refused = home.run(&["serve", "--config", "quorate.toml", "--init", &listen]);
+
+    assert_eq!(refused.code, RESTARTED, "{}", refused.stderr);
+    assert!(refused.stderr.contains("the gateway cannot listen"));
+}
+
+#[quorate_tests::test]
+async fn start_can_be_repeated_when_the_certificate_has_expired() {
+    let home = home();
+    let issue = ["cert", "issue", "broker", "broker-7", "--ca", "ca"];
+    let options = ["--san", "127.0.0.1", "--out", "short", "--ttl", "1s"];
+    home.json(&[&issue[..], &options].concat());
+    let files = [
+        "--set=tls.cert_file=short/cert.pem",
+        "--set=tls.key_file=short/key.pem",
+    ];
+    let serve = [&["serve", "--config", "quorate.toml"][..], &files].concat();
+
+    // Without `--init`, a start with a valid certificate ends too.
+    let refused = eventually("the expiry", async || {
+        Some(home.run(&serve)).filter(|refused| refused.stderr.contains("cert.pem expired"))
+    });
+
+    assert_eq!(refused.await.code, RESTARTED);
 }
 
 #[quorate_tests::test]

@@ -223,20 +223,26 @@ fn check_finds_gateway_problems_before_the_first_start() {
         home.run(&[&serve[..], &ports, &["--set", setting]].concat())
     };
     assert_eq!(check("logging.level=info").code, 0);
-    for (setting, reason) in [
+    for (setting, reason, code) in [
         (
             format!("gateway.listen={}", taken.local_addr().unwrap()),
             "cannot listen",
+            1,
         ),
         (
             "gateway.tokens_file=absent".to_owned(),
             "gateway.tokens_file",
+            2,
         ),
-        ("gateway.cert_file=absent".to_owned(), "gateway.cert_file"),
+        (
+            "gateway.cert_file=absent".to_owned(),
+            "gateway.cert_file",
+            2,
+        ),
     ] {
         let refused = check(&setting);
         assert!(
-            refused.code == 2 && refused.stderr.contains(reason),
+            refused.code == code && refused.stderr.contains(reason),
             "{}",
             refused.stderr
         );

@@ -117,11 +117,14 @@ fn check_address(gateway: SocketAddr, own: &[SocketAddr]) -> Result<(), Failure>
     match TcpListener::bind(gateway) {
         Ok(_) => Ok(()),
         Err(error) if in_use(&error) && own.iter().any(is_bound) => Ok(()),
-        Err(error) => Err(Failure::usage(format!(
-            "the gateway cannot listen on {gateway}: {error}"
-        ))
-        .with_help("set another gateway.listen, or stop the program that uses this address")),
+        Err(error) => Err(cannot_listen(gateway, &error)),
     }
+}
+
+/// No usage error, after which a service stays off: an address may come up, or become free, later.
+pub(super) fn cannot_listen(address: SocketAddr, error: &io::Error) -> Failure {
+    Failure::local(format!("the gateway cannot listen on {address}: {error}"))
+        .with_help("set another gateway.listen, or stop the program that uses this address")
 }
 
 /// Checks that callers accept the gateway's certificate, and that the owner of the data directory

@@ -17,7 +17,7 @@ use quorate::{Client, ClientBuilder};
 use quorate_broker::Broker;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
-use quorate_gateway::{Gateway, JwtSettings};
+use quorate_gateway::{Gateway, JwtSettings, StartError};
 use tokio::sync::{Notify, oneshot};
 
 use crate::failure::Failure;
@@ -192,8 +192,11 @@ async fn start(
         }
     };
     let started = Gateway::start(settings, client.clone(), Arc::new(host)).await;
-    let gateway = started.map_err(|error| {
-        Failure::usage(error.to_string()).with_help("correct [gateway] in the configuration")
+    let gateway = started.map_err(|error| match error {
+        StartError::Listen { address, source } => checks::cannot_listen(address, &source),
+        error => {
+            Failure::usage(error.to_string()).with_help("correct [gateway] in the configuration")
+        }
     })?;
     Ok((gateway, client))
 }
