@@ -1,13 +1,11 @@
 //! `quorate acl apply FILE`: atomically replaces all access rules with those in a file.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
 use quorate_broker::auth::{ACCESS_RULES_MAX, Actions};
 use quorate_json::RuleView;
 use serde::Serialize;
-use serde::de::IgnoredAny;
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::mode::ChangeMode;
@@ -152,12 +150,10 @@ fn print(
 }
 
 fn read(text: &str) -> Result<Vec<WantedRule>, String> {
-    // A failed `acl suggest > FILE` leaves such a file.
-    if toml_file::parse::<BTreeMap<String, IgnoredAny>>(text)?.is_empty() {
-        return Err("it is empty; to remove all rules, write `rule = []`".to_owned());
-    }
     let file: RulesFile = toml_file::parse(text)?;
-    wanted_rules(file.rule)
+    // A failed `acl suggest > FILE` leaves an empty file.
+    let rules = file.rule.or_else(|| file.allow_no_rules.then(Vec::new));
+    wanted_rules(rules.ok_or("it is empty; to remove all rules, write `rule = []`")?)
 }
 
 /// One rule for each topic and each group that the rules of a file name.
@@ -223,6 +219,15 @@ mod tests {
         assert_eq!(rules[0].actions, "publish,see");
         assert!(!rules[1].denies && rules[2].denies);
         assert_eq!(read("rule = []").unwrap(), []);
+    }
+
+    #[test]
+    fn listing_without_rules_is_valid_and_can_be_continued() {
+        let listing = crate::commands::acl::rule::rules_as_toml(&[]).unwrap();
+        let continued = format!("{listing}\n[[rule]]\nallow = 'client/a'\nto = ['monitor']");
+
+        assert_eq!(read(&listing).unwrap(), []);
+        assert_eq!(read(&continued).unwrap().len(), 1);
     }
 
     #[test]

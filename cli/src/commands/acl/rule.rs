@@ -44,14 +44,27 @@ const fn effect(rule: &AccessRule) -> &'static str {
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RulesFile {
-    pub(super) rule: Vec<FileRule>,
+    /// Whether the file may lack rules. After `rule = []`, TOML allows no `[[rule]]` table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) allow_no_rules: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rule: Option<Vec<FileRule>>,
+}
+
+impl RulesFile {
+    /// A file to which further rules can be appended.
+    pub(super) fn of(rules: Vec<FileRule>) -> Self {
+        Self {
+            allow_no_rules: rules.is_empty(),
+            rule: Some(rules).filter(|rules| !rules.is_empty()),
+        }
+    }
 }
 
 /// The text of a file with these rules, without its last newline.
 pub(crate) fn rules_as_toml(rules: &[AccessRule]) -> Result<String, Failure> {
-    let rule = rules.iter().map(FileRule::from).collect();
-    let text =
-        toml::to_string(&RulesFile { rule }).map_err(|error| Failure::local(error.to_string()))?;
+    let file = RulesFile::of(rules.iter().map(FileRule::from).collect());
+    let text = toml::to_string(&file).map_err(|error| Failure::local(error.to_string()))?;
     Ok(text.trim_end().to_owned())
 }
 

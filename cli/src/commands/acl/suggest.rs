@@ -31,7 +31,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             .iter()
             .filter(|rule| rule.denies || group_in(&rule.on).is_some());
         rule.extend(restrictions.map(FileRule::from));
-        let text = toml::to_string(&RulesFile { rule })
+        let text = toml::to_string(&RulesFile::of(rule))
             .map_err(|error| Failure::local(error.to_string()))?;
         output.line(text.trim_end())?;
         for broker in &report.unanswered {

@@ -33,6 +33,8 @@ struct FileTables {
     group: Option<Vec<SpannedTable>>,
     quota: Option<Vec<SpannedTable>>,
     rule: Option<Vec<Spanned<FileRule>>>,
+    #[serde(default)]
+    allow_no_rules: bool,
 }
 
 /// A file whose names and values are valid.
@@ -58,13 +60,14 @@ pub(super) fn read(path: &Path) -> Result<DefinitionsFile, Failure> {
 
 fn parse(text: &str) -> Result<DefinitionsFile, String> {
     let tables: FileTables = toml_file::parse(text).map_err(|problem| format!("  {problem}"))?;
+    let rules = tables.rule.or_else(|| tables.allow_no_rules.then(Vec::new));
     let lists = [
         (DefinitionKind::Topic, tables.topic),
         (DefinitionKind::Group, tables.group),
         (DefinitionKind::PrincipalQuota, tables.quota),
     ];
     // A failed `cluster export > FILE` leaves such a file, which `--check` must not accept.
-    if tables.rule.is_none() && lists.iter().all(|(_, list)| list.is_none()) {
+    if rules.is_none() && lists.iter().all(|(_, list)| list.is_none()) {
         return Err("  it is empty; to describe nothing, write `topic = []`".to_owned());
     }
 
@@ -95,7 +98,7 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
             definitions.push(definition);
         }
     }
-    let rules = tables.rule.map(|rules| parse_rules(rules, &mut problems));
+    let rules = rules.map(|rules| parse_rules(rules, &mut problems));
 
     if problems.is_empty() {
         return Ok(DefinitionsFile { definitions, rules });
@@ -199,7 +202,7 @@ pub(crate) fn text_of(
 ) -> Result<String, Failure> {
     let mut tables: Vec<_> = definitions.iter().map(table_of).collect();
     match rules {
-        // After a table, `rule = []` would be one of its settings.
+        // After a table, that line would be one of its settings.
         Some([]) => tables.insert(0, rules_as_toml(&[])?),
         Some(rules) => tables.push(rules_as_toml(rules)?),
         None if tables.is_empty() => tables.push("topic = []".to_owned()),
