@@ -338,6 +338,36 @@ fn operator_sees_and_parks_failing_jobs_in_each_order() {
 }
 
 #[quorate_tests::test]
+async fn describe_names_a_job_that_keeps_asking_for_delays() {
+    let home = Home::new();
+    let queue = StuckQueue::start(&home);
+    let gateway = queue.ready["brokers"][0]["gateway"].as_str().unwrap();
+    for command in [
+        "acl allow client/poller consume exports",
+        "cert issue client poller --ca dev/certs --out poller",
+        "topic create exports --partitions 1",
+        "pub exports x",
+    ] {
+        text(&home, command);
+    }
+    let poller = HttpsCaller::new(gateway.parse().unwrap(), &home.path("poller"));
+
+    for delay_ms in [1, 600_000] {
+        let wanted = r#"{"topics":["exports"],"wait_ms":20000}"#;
+        let (_, taken) = poller.request("POST /v1/groups/poller/take", wanted).await;
+        let receipt = &serde_json::from_str::<Value>(&taken).unwrap()["records"][0]["receipt"];
+        let nack = json!({"nack":[{"receipt":receipt,"delay_ms":delay_ms,"why":"not ready"}]});
+        let settle = "POST /v1/groups/poller/settle";
+        assert_eq!(poller.request(settle, &nack.to_string()).await.0, 200);
+    }
+
+    let notes = home.run(&["group", "describe", "poller"]).stderr;
+    let named = "Message exports/0@0 has 2 requested delays: not ready";
+    assert!(notes.contains(named), "{notes}");
+    assert!(!notes.contains("group park"), "{notes}");
+}
+
+#[quorate_tests::test]
 fn park_leaves_a_running_retry_alone() {
     let home = Home::new();
     let _queue = StuckQueue::start(&home);

@@ -1,11 +1,13 @@
-//! Finds the failing messages of a group, and says what waits behind them.
+//! Finds the messages of a group that keep coming back, and says what waits behind them.
+
+use std::cmp::Reverse;
 
 use quorate::{Job, JobPage, JobQuery, JobState};
 use quorate_protocol::internal::CRASH_REASON;
 
 use crate::output::{Output, encoding};
 
-/// How many partitions or keys are named.
+/// How many messages are named.
 const NAMED_MAX: usize = 5;
 
 /// Selects the jobs that may have failed, in pages of the largest size.
@@ -20,34 +22,62 @@ pub(super) fn failed_attempts(job: &Job) -> u32 {
     job.failures.unwrap_or(0)
 }
 
-/// Reports the failing messages on the first page of [`failing_query`].
+/// The attempts that have ended without finishing a job, with those that have asked for a delay.
+fn ended_attempts(job: &Job) -> u32 {
+    let running = u32::from(job.state == JobState::Running);
+    job.attempts.unwrap_or(0).saturating_sub(running)
+}
+
+/// Such as `2 failed attempts and 5 requested delays: REASON`.
+fn history(job: &Job) -> String {
+    let failures = failed_attempts(job);
+    let delays = ended_attempts(job).saturating_sub(failures);
+    let counts = [(failures, "failed attempt"), (delays, "requested delay")];
+    let counts: Vec<_> = counts
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| encoding::counted(count, what).to_string())
+        .collect();
+
+    let counts = counts.join(" and ");
+    match job.reason.as_deref().filter(|reason| !reason.is_empty()) {
+        Some(reason) => format!("{counts}: {}", encoding::visible(reason.as_bytes())),
+        None => counts,
+    }
+}
+
+/// Reports the messages on the first page of [`failing_query`] that keep coming back.
 pub(super) fn report_failing(group: &str, order: &str, page: &JobPage, output: &Output) {
-    let failing: Vec<_> = page
+    let mut returning: Vec<_> = page
         .jobs
         .iter()
-        .filter(|job| failed_attempts(job) > 0)
+        .filter(|job| failed_attempts(job) > 0 || ended_attempts(job) > 1)
         .collect();
+    returning.sort_by_key(|job| Reverse(ended_attempts(job)));
+
+    for job in returning.iter().take(NAMED_MAX) {
+        let (address, history) = (&job.address, history(job));
+        match held_back_by(job, order) {
+            Some(held_back) => output.note(format_args!(
+                "{held_back} waits behind {address}, which has {history}"
+            )),
+            None => output.note(format_args!("Message {address} has {history}")),
+        }
+    }
+
+    let (failing, waiting): (Vec<_>, Vec<_>) = returning
+        .into_iter()
+        .partition(|job| failed_attempts(job) > 0);
+    let bound = if page.next.is_some() { "at least " } else { "" };
+    if !waiting.is_empty() {
+        output.note(format_args!(
+            "Group {group} has {bound}{} with repeated delays. List them: quorate group jobs {group}",
+            encoding::counted(waiting.len(), "message")
+        ));
+    }
     let Some(most) = failing.iter().map(|job| failed_attempts(job)).max() else {
         return;
     };
-
-    let blocking = failing
-        .iter()
-        .filter_map(|job| Some((held_back_by(job, order)?, job)));
-    for (held_back, job) in blocking.take(NAMED_MAX) {
-        let attempts = encoding::counted(failed_attempts(job), "failed attempt");
-        let reason = job
-            .reason
-            .as_ref()
-            .map(|reason| format!(": {}", encoding::visible(reason.as_bytes())));
-        output.note(format_args!(
-            "{held_back} waits behind {}, which has {attempts}{}",
-            job.address,
-            reason.unwrap_or_default()
-        ));
-    }
-
-    let bound = if page.next.is_some() { "at least " } else { "" };
     output.note(format_args!(
         "Group {group} has {bound}{}. List them: quorate group jobs {group}",
         encoding::counted(failing.len(), "failing message")
