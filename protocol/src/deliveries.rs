@@ -75,6 +75,16 @@ pub struct MemberWorker {
     pub resumes: bool,
 }
 
+/// Follows the `GroupJoin` of a member whose worker has had other connections. The leases of those
+/// end, unless the worker holds them. A broker may skip this frame: then they expire.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerResumed {
+    /// The members of those connections, or ids of their deliveries.
+    pub members: Bounded<MemberId, 64>,
+    /// The numbers of all deliveries that the worker holds.
+    pub held: Bounded<u64, 4_096>,
+}
+
 /// How the member of a work queue handles its records. It comes before the demand that it applies
 /// to, and needs `FEATURE_MEMBER_STATE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +138,7 @@ messages! {
     MemberWorker: MEMBER_WORKER v 1,
     ReceiptsFailed: RECEIPTS_FAILED v 1,
     MemberState: MEMBER_STATE v 1,
+    WorkerResumed: WORKER_RESUMED v 1,
 }
 
 bodies! {

@@ -132,7 +132,7 @@ pub struct JobRetries {
 pub struct JobRetry {
     /// How many of them have asked for a delay.
     pub waits: u32,
-    /// Whether its backoff is over, and it has failed so often that it waits for its turn.
+    /// Whether its backoff is over, but retries have used up their share of the time.
     pub waits_for_turn: bool,
 }
 

@@ -128,6 +128,8 @@ wire_code! {
         /// How the member of a work queue handles its records.
         #[doc(hidden)]
         MEMBER_STATE = 0x69,
+        /// What the worker of a member holds from its earlier connections.
+        WORKER_RESUMED = 0x6A,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

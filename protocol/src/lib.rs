@@ -113,7 +113,8 @@ pub use debug::{DebugPart, DebugText, GetDebugReport};
 #[doc(hidden)]
 pub use deliveries::{
     AnswerDeliveries, DeliveriesAnswered, DeliveryNumbers, HoldMode, MemberState, MemberWorker,
-    NumberDeliveries, ReceiptsFailed, RemoteWorker, delivery_id, delivery_number, is_delivery_of,
+    NumberDeliveries, ReceiptsFailed, RemoteWorker, WorkerResumed, delivery_id, delivery_number,
+    is_delivery_of,
 };
 pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
 pub use filter::{MatchingRecords, RecordFilter};

@@ -21,7 +21,7 @@
 //! 4. The queue lists the member in the log, assigns the partition, and waits for the member's
 //!    claim: `consumer_groups/queue/partition/sessions.rs`, `consumer_groups/queue/sessions.rs`.
 //! 5. It chooses a member and its records: `consumer_groups/queue/leasing.rs`,
-//!    `consumer_groups/queue/retry_turns.rs`, `consumer_groups/queue/partition/next_lease.rs`.
+//!    `consumer_groups/queue/retry_time.rs`, `consumer_groups/queue/partition/next_lease.rs`.
 //! 6. A task reads the records, and encodes the frames:
 //!    `consumer_groups/runtime/dispatcher/reads.rs`, `consumer_groups/log/lease_reads.rs`.
 //! 7. The client hands out a record, and keeps its ack or rejection until that is confirmed:

@@ -1,12 +1,12 @@
 //! Waiting is not failing, and an action on failed jobs loses no success.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate::{Client, Group, Job, JobQuery, JobState, RecordAddress};
 use quorate_tests::eventually;
 
 use crate::job_topic::{member, next, position, start};
-use crate::world::Site;
+use crate::world::{Site, connect};
 
 const ORDERS: [&str; 3] = ["partition", "none", "key"];
 /// It equals the first backoff of [`member_with_backoff`].
@@ -61,22 +61,56 @@ async fn delays_count_as_attempts_but_not_as_failures() {
 }
 
 #[quorate_tests::test]
-async fn due_retry_waits_for_its_turn_from_its_fourth_failure_on() {
+async fn due_retry_waits_for_its_turn_once_retries_have_had_half_of_the_time() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-
-    for failures in 1..=4 {
+    let began = Instant::now();
+    let fail_after = async |work: Duration| {
         let mut group = member(&client, "none").await.unwrap();
-        next(&mut group).await.nack(Some(Duration::ZERO));
+        let job = next(&mut group).await;
+        tokio::time::sleep(work).await;
+        job.nack(Some(Duration::ZERO));
         group.close().await;
 
         let is_due = |job: &Job| job.state == JobState::Retrying && job.due.is_none();
-        let job = first_job(&client, "none", is_due).await;
-        assert_eq!(
-            (job.failures, job.waits_for_turn),
-            (Some(failures), failures == 4)
-        );
-    }
+        first_job(&client, "none", is_due).await
+    };
+
+    assert!(!fail_after(Duration::ZERO).await.waits_for_turn);
+
+    eventually("the budget is spent", async || {
+        let job = fail_after(2 * began.elapsed()).await;
+        job.waits_for_turn.then_some(())
+    })
+    .await;
+}
+
+#[quorate_tests::test]
+async fn backoff_of_a_crash_does_not_begin_again_with_each_owner() {
+    const BACKOFF: Duration = Duration::from_secs(3);
+    let site = Site::new();
+    let (broker, client) = start(&site, 1).await;
+    let named = |client: &Client| {
+        let joining = member(client, "partition").member("nightly");
+        joining.set("group.retry_backoff_ms", &BACKOFF.as_millis().to_string())
+    };
+    let killed = connect(&site, broker.client_address()).await;
+    let mut group = named(&killed).await.unwrap();
+    std::mem::forget(next(&mut group).await);
+    killed.close(Duration::ZERO).await.unwrap();
+
+    let attempt = eventually(
+        "a run shorter than the backoff gets the record",
+        async || {
+            let mut group = named(&client).await.unwrap();
+            let job = tokio::time::timeout(BACKOFF / 2, next(&mut group)).await;
+            let attempt = job.ok().map(|job| job.attempt());
+            group.leave().await;
+            attempt
+        },
+    );
+
+    assert_eq!(attempt.await, 2);
 }
 
 #[quorate_tests::test]

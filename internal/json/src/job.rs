@@ -67,7 +67,7 @@ pub struct JobView {
     pub attempts: Option<u32>,
     /// How many of them have failed, and not only asked for a delay.
     pub failures: Option<u32>,
-    /// Whether its backoff is over, but it has failed so often that it takes turns with other jobs.
+    /// Whether its backoff is over, but retries have used up their share of the time.
     pub waits_for_turn: bool,
     /// Why the last attempt failed, if that is stored.
     pub reason: Option<String>,

@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::internal::backoff::doubled;
 use crate::internal::durations::millis;
 
-/// From this many failures on, a record takes turns with the others.
-pub const FAILURES_BEFORE_TURNS: u32 = 4;
 /// The stored reason of an attempt during which the member has crashed.
 pub const CRASH_REASON: &str = "the member ended while it handled the record";
+/// The stored reason of an attempt whose handler may still be running.
+pub const TIMEOUT_REASON: &str = "the program took longer than group.handle_timeout_ms";
 /// After so many failures, the shortest backoff of 1 ms has doubled to its limit.
 const FAILURES_TO_LONGEST_BACKOFF: u32 = 17;
 

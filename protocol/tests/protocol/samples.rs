@@ -643,6 +643,7 @@ structs! {
     MemberWorker { worker resumes }
     ReceiptsFailed { records }
     MemberState { stores_leases is_occupied }
+    WorkerResumed { members held }
     AnswerDeliveries { leases numbers mode worker }
     DeliveriesAnswered { leases finished }
     MemberProcess { name client_id address }
@@ -821,6 +822,7 @@ wire_types! {
         MemberWorker: "member_worker",
         ReceiptsFailed: "receipts_failed",
         MemberState: "member_state",
+        WorkerResumed: "worker_resumed",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",

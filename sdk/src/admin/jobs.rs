@@ -201,7 +201,7 @@ pub struct Job {
     /// How many of them have failed. Those that asked for a delay count only below feature level 9,
     /// and for a parked record.
     pub failures: Option<u32>,
-    /// Whether its backoff is over, but it has failed so often that it takes turns with other jobs.
+    /// Whether its backoff is over, but retries have used up their share of the time.
     pub waits_for_turn: bool,
     /// Why the last attempt failed, if that is stored.
     pub reason: Option<String>,

@@ -4,7 +4,7 @@ mod answers;
 mod dead_letter;
 mod handle_timeout;
 mod next;
-mod repeated_failures;
+mod retry_turns;
 mod turns;
 mod unanswered;
 
@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::RetryBudget;
 use quorate_protocol::{
     Announce, Assign, AssignDetails, Backoffs, BrokerId, Compaction, ErrorCode, GroupOrder,
     GroupSettings, Inherited, MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects,
@@ -78,6 +79,7 @@ impl Assigned {
         let state = AssignedState {
             group: name.clone(),
             log_relay: handle.core.executor.log_relay(),
+            retry_budget: RetryBudget::new(handle.core.clock.monotonic()),
             ..AssignedState::new(topics)
         };
         Arc::new(Self {
@@ -326,6 +328,14 @@ impl Assigned {
             if let Some(notices) = notices {
                 notices.update(key, owned, now);
             }
+        }
+
+        let is_tried = |owned: &OwnedPartition| owned.next_attempts().0 > 0;
+        if former.is_none()
+            && !suspects.is_empty()
+            && state.partitions.get(&key).is_some_and(is_tried)
+        {
+            state.charge_crash(now, self.options.session_timeout);
         }
 
         state.add_work(broker);

@@ -1,5 +1,6 @@
 //! Joins consumer groups.
 
+use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use quorate_protocol::{
     Bounded, ErrorCode, InitProducer, ListGroupMembers, MemberId, MemberWorker, MessageId,
-    ProducerEpoch, Text, TopicPatterns, rpc,
+    ProducerEpoch, Text, TopicPatterns, WorkerResumed, delivery_id, delivery_number, rpc,
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -23,6 +24,7 @@ use crate::group::assigned::Assigned;
 use crate::group::join_progress::{JoinProgress, other_brokers};
 use crate::group::member::{MemberIdentity, MemberStream};
 use crate::group::name::group_name;
+use crate::group::queue::receipt::LoanReceipt;
 use crate::group::record::ImplicitAck;
 use crate::group::{CLOSE_TIME_MAX, Group};
 use crate::position::Start;
@@ -52,6 +54,7 @@ pub struct JoinGroup {
     is_forwarding: bool,
     stores_leases: bool,
     worker: Option<MemberWorker>,
+    resumed: Option<WorkerResumed>,
     error: Option<Error>,
 }
 
@@ -65,6 +68,7 @@ impl JoinGroup {
             is_forwarding: false,
             stores_leases: false,
             worker: None,
+            resumed: None,
             error: None,
         }
     }
@@ -141,6 +145,25 @@ impl JoinGroup {
     #[doc(hidden)]
     pub fn worker(mut self, worker: Option<MemberWorker>) -> Self {
         self.worker = worker;
+        self
+    }
+
+    /// The worker holds only these jobs of its earlier connections, of which the last had the
+    /// member `previous`. The other leases of those connections end.
+    #[doc(hidden)]
+    pub fn resumes(mut self, previous: Option<MemberId>, held: &[LoanReceipt]) -> Self {
+        let issuers = held.iter().map(|receipt| delivery_id(receipt.id, 0));
+        let members: BTreeSet<_> = issuers.chain(previous).collect();
+        let numbers = held.iter().map(|receipt| delivery_number(receipt.id));
+
+        // A part of the list would end the leases of running jobs.
+        let held = Bounded::new(numbers.collect()).ok();
+        self.resumed = held
+            .filter(|_| !members.is_empty())
+            .map(|held| WorkerResumed {
+                members: Bounded::clipped(members),
+                held,
+            });
         self
     }
 
@@ -244,6 +267,7 @@ impl JoinGroup {
                 topics: Bounded::clipped(topics),
                 stays: named.is_some(),
                 worker: self.worker,
+                resumed: self.resumed.map(Arc::new),
             },
             broker: quorate_protocol::BrokerId::new(0),
             cancel: cancel.clone(),
@@ -339,7 +363,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
     let assigned = Arc::clone(&template.assigned);
     let core = Arc::clone(&assigned.core);
     let cancel = template.cancel.clone();
-    let mut known = std::collections::BTreeSet::new();
+    let mut known = BTreeSet::new();
     let mut lost_leaders = assigned.lost_leaders();
 
     loop {

@@ -28,7 +28,7 @@ use quorate_protocol::{
     Demand, End, ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams,
     GroupSettings, Kind, Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker,
     PartitionId, Ping, Pong, ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen,
-    StreamType, Suspects, Term, Text, TopicId, Unassign,
+    StreamType, Suspects, Term, Text, TopicId, Unassign, WorkerResumed,
 };
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -58,6 +58,7 @@ pub(super) struct MemberIdentity {
     pub(super) stays: bool,
     /// The process to which it passes all its records.
     pub(super) worker: Option<MemberWorker>,
+    pub(super) resumed: Option<Arc<WorkerResumed>>,
 }
 
 /// A member's stream to one broker.
@@ -280,6 +281,9 @@ impl MemberStream {
             stream.sender.send(worker).await?;
         }
         stream.sender.send(&join).await?;
+        if let Some(resumed) = &self.identity.resumed {
+            stream.sender.send_optional(&**resumed).await?;
+        }
 
         self.assigned
             .connect(self.broker, stream.knows_failing_jobs, stream.rtt);

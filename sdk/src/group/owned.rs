@@ -36,8 +36,8 @@ pub(super) struct Delivered {
 pub(super) struct Wanted {
     /// Only from partitions with no record in flight.
     pub(super) one: bool,
-    /// In partition order: only those with at most so many failed attempts.
-    pub(super) failures_max: Option<u32>,
+    /// In partition order: only those with at most so many earlier attempts.
+    pub(super) attempts_max: u32,
 }
 
 /// How the application takes a record.
@@ -314,12 +314,12 @@ impl OwnedPartition {
         true
     }
 
-    /// See [`PartitionProgress::next_failures`]. In a work queue, the leader chooses the records.
+    /// See [`PartitionProgress::next_attempts`]. In a work queue, the leader chooses the records.
     #[inline]
-    pub(super) fn next_failures(&self) -> (u32, Duration) {
+    pub(super) fn next_attempts(&self) -> (u32, Duration) {
         match &self.source {
             PartitionSource::Followed(feed) if self.progress.has_failures() => {
-                self.progress.next_failures(feed.position())
+                self.progress.next_attempts(feed.position())
             }
             _ => (0, Duration::ZERO),
         }
@@ -345,8 +345,8 @@ impl OwnedPartition {
             }))
         };
 
-        let (failures, _) = self.next_failures();
-        if wanted.failures_max.is_some_and(|most| failures > most) {
+        let (attempts, _) = self.next_attempts();
+        if attempts > wanted.attempts_max {
             return NextDelivery::Wait(None);
         }
 

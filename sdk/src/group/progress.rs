@@ -8,7 +8,7 @@ mod retry_rules;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate_protocol::internal::{millis, requested_delay_ms};
+use quorate_protocol::internal::{TIMEOUT_REASON, millis, requested_delay_ms};
 use quorate_protocol::{
     Assign, AssignDetails, Backoffs, FailedRecord, Generation, GroupOrder, Offset, RangeSet,
     Suspects, offset_ranges,
@@ -297,14 +297,14 @@ impl PartitionProgress {
         self.failed.len() >= UNSENT_MAX
     }
 
-    /// The failed attempts of the next record of a partition in order, whose feed is at `unread`,
+    /// The earlier attempts of the next record of a partition in order, whose feed is at `unread`,
     /// and the end of its backoff. That is zero if it is not known.
-    pub(super) fn next_failures(&self, unread: Offset) -> (u32, Duration) {
+    pub(super) fn next_attempts(&self, unread: Offset) -> (u32, Duration) {
         let retry = self.retries.front();
         let (next, due) = retry.map_or((unread, Duration::ZERO), |retry| {
             (retry.record.offset, retry.due)
         });
-        (self.failures(next), due)
+        (self.attempts.get(&next).copied().unwrap_or(0), due)
     }
 
     /// The earlier attempts of a record, without those that are known to have asked for a delay.
@@ -399,9 +399,17 @@ impl PartitionProgress {
             .collect()
     }
 
-    /// When a record in flight was delivered, or its timeout was last extended.
-    pub(super) fn delivered_at(&self, offset: Offset) -> Option<Duration> {
-        Some(self.delivered.get(&offset)?.since)
+    /// If a record in flight has had attempts before: how many, and when it was delivered or its
+    /// timeout was last extended.
+    pub(super) fn running_retry(&self, offset: Offset) -> Option<(u32, Duration)> {
+        let held = self.delivered.get(&offset)?;
+        (held.attempt > 1).then(|| (held.attempt - 1, held.since))
+    }
+
+    /// The same for all such records.
+    pub(super) fn running_retries(&self) -> impl Iterator<Item = (u32, Duration)> {
+        let tried = self.attempts.keys();
+        tried.filter_map(|offset| self.running_retry(*offset))
     }
 
     pub(super) fn delivered(&self) -> usize {
@@ -489,10 +497,7 @@ impl PartitionProgress {
             }
             Answer::Reject { reason } => (reason.as_str(), true),
             Answer::Retry { reason, .. } => (reason.as_str(), is_last),
-            Answer::Overdue => (
-                "the program took longer than group.handle_timeout_ms",
-                is_last && !rules.has_dead_letter,
-            ),
+            Answer::Overdue => (TIMEOUT_REASON, is_last && !rules.has_dead_letter),
             Answer::Early { .. } => ("it is to be delivered later", false),
         };
 

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::RetryBudget;
 use quorate_protocol::{
     Assign, BrokerId, ErrorCode, GroupOrder, LentRecord, Offset, Suspects, Term, TopicPatterns,
 };
@@ -35,7 +36,6 @@ use crate::group::owned::{
 use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
-use crate::group::queue::answer_wait::AnswerWait;
 use crate::group::queue::fetch_round::BatchFetch;
 use crate::group::queue::occupation::Occupation;
 use crate::group::queue::rate::RateMeter;
@@ -66,9 +66,14 @@ pub(super) struct AssignedState {
     pub(super) occupation: Occupation,
     /// In a work queue: whether a retry was leased since the partitions were last searched for one.
     pub(super) may_have_retry: bool,
-    pub(super) answer_wait: AnswerWait,
-    /// In partition order: until when records that keep failing yield to the others.
-    pub(super) retries_yield_until: Duration,
+    /// In a work queue: until when the answers of all brokers were last awaited for one record.
+    pub(super) answers_awaited_until: Duration,
+    /// In partition order: the time for retries.
+    pub(super) retry_budget: RetryBudget,
+    /// When the application has last answered a record.
+    pub(super) answered_at: Duration,
+    /// In partition order: before this time, no retry is delivered beyond the budget.
+    pub(super) crash_retry_at: Duration,
     /// In partition order: when the partitions are next searched for a due retry.
     pub(super) retry_search_at: Duration,
     /// Whether each record passes [`Group::store_leases`](crate::Group::store_leases).
@@ -167,8 +172,10 @@ impl AssignedState {
             wants_untried: false,
             occupation: Occupation::default(),
             may_have_retry: false,
-            answer_wait: AnswerWait::default(),
-            retries_yield_until: Duration::ZERO,
+            answers_awaited_until: Duration::ZERO,
+            retry_budget: RetryBudget::default(),
+            answered_at: Duration::ZERO,
+            crash_retry_at: Duration::ZERO,
             retry_search_at: Duration::ZERO,
             stores_leases: false,
             guard: CrashGuard::default(),

@@ -68,7 +68,7 @@ pub(crate) fn run(input: &[u8]) {
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
         AssignDetails, Suspects, Announce, Demand, Fetch, MemberName, Throttled, ClusterIdentity,
         CopyState, CopyStep, PositionPiece, Copied, TaggedReply, Backoffs, NumberDeliveries,
-        DeliveryNumbers, MemberWorker, ReceiptsFailed, MemberState, Compaction,
+        DeliveryNumbers, MemberWorker, ReceiptsFailed, MemberState, Compaction, WorkerResumed,
     } bodies {
         0x80: ProduceParams,
         0x76: TakeoverParams,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{Offset, Record};
-use quorate_protocol::internal::FAILURES_BEFORE_TURNS;
 use quorate_protocol::retry_wait;
 use tokio::time::sleep;
 
@@ -20,6 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// backoff of a third failure.
 const RATE_LIMIT_DELAY: Duration = Duration::from_secs(4);
 const RATE_LIMIT_WAITS: usize = 7;
+/// A job of the kind [`JobKind::KeepsWaiting`] asks for this delay after each `TIMEOUT`.
+const OWN_BACKOFF: Duration = Duration::from_secs(25);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobKind {
@@ -27,6 +28,7 @@ pub(super) enum JobKind {
     FailsOnce,
     FailsAtOnce,
     TimesOut,
+    KeepsWaiting,
     KillsItsWorker,
     /// This part of the attempts fails, after the whole work, which takes `work_ms` on average.
     MayFail {
@@ -56,7 +58,7 @@ impl JobKind {
     pub(super) const fn can_succeed(self) -> bool {
         !matches!(
             self,
-            Self::FailsAtOnce | Self::TimesOut | Self::KillsItsWorker
+            Self::FailsAtOnce | Self::TimesOut | Self::KeepsWaiting | Self::KillsItsWorker
         )
     }
 }
@@ -74,9 +76,11 @@ pub(super) struct JobHistory {
 pub(super) struct Observations {
     /// The value of a record is its index here.
     pub(super) jobs: Vec<JobHistory>,
-    /// The time that handlers have spent on failing jobs after their first four attempts.
+    /// The time that handlers have spent on the repeated attempts of failing jobs.
     pub(super) wasted: Duration,
     pub(super) is_outage: bool,
+    /// Every job succeeds at once.
+    pub(super) is_repaired: bool,
     /// The workers whose processes have to be killed.
     pub(super) crashed: BTreeSet<usize>,
     /// The last job that was done of each key.
@@ -126,15 +130,23 @@ impl JobHandler {
 
     async fn work(&self, worker: usize, number: usize, attempt: u32) -> Result<(), Nack> {
         match self.begin(number, attempt)? {
+            _ if self.seen.lock().is_repaired => {}
             (JobKind::FailsOnce, 1) => return Err("the row is locked".into()),
             (JobKind::Good | JobKind::FailsOnce, _) => sleep(self.work_time).await,
             (JobKind::FailsAtOnce, _) => return Err("no such customer".into()),
             (JobKind::TimesOut, _) => {
                 sleep(TIMEOUT).await;
-                if attempt > FAILURES_BEFORE_TURNS {
+                if attempt > 1 {
                     self.seen.lock().wasted += TIMEOUT;
                 }
                 return Err("no answer".into());
+            }
+            (JobKind::KeepsWaiting, _) => {
+                sleep(TIMEOUT).await;
+                return Err(Nack {
+                    reason: "not ready",
+                    delay: Some(OWN_BACKOFF),
+                });
             }
             (JobKind::KillsItsWorker, _) => {
                 self.seen.lock().crashed.insert(worker);

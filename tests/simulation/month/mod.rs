@@ -1,5 +1,6 @@
 //! A month of a real queue, on default settings: on `ordinary` days retries run when they are due,
-//! and at its end bad jobs harm only themselves.
+//! in `bursts` they leave half of the time to new jobs, and at its end bad jobs harm only
+//! themselves.
 //!
 //! That end begins with the pile of failing jobs that the month has left. Beside a steady load come
 //! jobs that kill their workers, a backlog in one partition, a restart of each broker, and an
@@ -7,6 +8,7 @@
 //!
 //! Each case prints its figures beside their limits. CI runs seed 0, and `--seeds` runs others.
 
+mod bursts;
 mod jobs;
 mod ordinary;
 mod queue;
@@ -51,7 +53,8 @@ const fn shape(order: &'static str, worker: WorkerKind, size: usize, slots: usiz
 const DEAD_GATEWAYS: &str = "dead-gateways";
 /// The names of the cells without bad jobs begin with this.
 const ORDINARY: &str = "ordinary-";
-const CELLS: [(&str, QueueShape); 20] = [
+const BURST: &str = "burst-";
+const CELLS: [(&str, QueueShape); 28] = [
     ("ordinary-one", shape("none", Handlers, 1, 1)),
     ("ordinary-many", shape("none", Handlers, 3, 1)),
     ("ordinary-many-key", shape("key", Handlers, 3, 4)),
@@ -61,6 +64,14 @@ const CELLS: [(&str, QueueShape); 20] = [
     ("ordinary-many-batches", shape("none", Batches, 3, 1)),
     ("ordinary-one-socket", shape("none", Socket, 1, 1)),
     ("ordinary-many-socket", shape("none", Socket, 3, 1)),
+    ("burst-one", shape("none", Handlers, 1, 1)),
+    ("burst-one-parallel", shape("none", Handlers, 1, 8)),
+    ("burst-many", shape("none", Handlers, 3, 1)),
+    ("burst-many-key", shape("key", Handlers, 3, 2)),
+    ("burst-one-take", shape("none", Take, 1, 1)),
+    ("burst-many-batches", shape("none", Batches, 3, 1)),
+    ("burst-one-socket", shape("none", Socket, 1, 1)),
+    ("burst-partition", shape("partition", Handlers, 1, 1)),
     (DEAD_GATEWAYS, shape("none", Take, 3, 1)),
     ("none-one", shape("none", Handlers, 1, 1)),
     ("none-many", shape("none", Handlers, 3, 2)),
@@ -141,6 +152,10 @@ fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitCheck
         ordinary::run(&mut queue, shape, &mut checks);
         return checks;
     }
+    if name.starts_with(BURST) {
+        bursts::run(&mut queue, shape, &mut checks);
+        return checks;
+    }
 
     let slots = shape.size * shape.slots;
     let half = PILE * slots / 2;
@@ -157,9 +172,10 @@ fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitCheck
     work_off_a_backlog(&mut queue, shape, &mut checks);
     let before_the_faults = 0..queue.published();
     queue.run_until_done(&before_the_faults, 100, 3 * MINUTE);
-    check_first_retries(
-        &queue.handler.seen.lock().jobs[before_the_faults],
-        &mut checks,
+    checks.at_most(
+        60,
+        first_retry_time(&queue.handler.seen.lock().jobs[before_the_faults]).as_secs(),
+        "seconds until most jobs that failed once were retried",
     );
 
     for broker in queue.world.running() {
@@ -279,26 +295,30 @@ fn lose_gateways(queue: &mut SimulatedQueue, checks: &mut LimitChecks) {
     );
 }
 
-fn check_first_retries(jobs: &[JobHistory], checks: &mut LimitChecks) {
-    let failed_once = jobs.iter().filter(|job| job.kind == JobKind::FailsOnce);
+/// The time within which most of the jobs that fail once were retried.
+fn first_retry_time<'a>(jobs: impl IntoIterator<Item = &'a JobHistory>) -> Duration {
+    let failed_once = jobs
+        .into_iter()
+        .filter(|job| job.kind == JobKind::FailsOnce);
     let waits = failed_once.filter_map(|job| {
         let (_, failed) = job.attempts.first()?;
         let retried = job
             .attempts
             .get(1)
             .map_or_else(clock::now, |(_, time)| *time);
-        Some((retried - *failed).as_secs())
+        Some(retried - *failed)
     });
+    most_of(waits)
+}
+
+/// The time that most of the waits do not exceed.
+fn most_of(waits: impl Iterator<Item = Duration>) -> Duration {
     let mut waits: Vec<_> = waits.collect();
     waits.sort_unstable();
 
-    // Without any first attempt, these jobs have waited throughout.
+    // Without any first attempt, the jobs have waited throughout.
     let usual = waits.get(waits.len() * MOST_PERCENT / 100).copied();
-    checks.at_most(
-        60,
-        usual.unwrap_or(PHASE_TIME_MAX.as_secs()),
-        "seconds until most jobs that failed once were retried",
-    );
+    usual.unwrap_or(PHASE_TIME_MAX)
 }
 
 fn check_backoffs(jobs: &[JobHistory], checks: &mut LimitChecks) {

@@ -109,6 +109,11 @@ fn report(queue: &SimulatedQueue, what: &str, checks: &mut LimitChecks) {
     let late = longest.late.expect("each phase has retries").as_millis();
 
     let what = format!("ms from a free handler to a retry ({late} from its due time): {what}");
-    let overtaken = longest.overtaken.as_millis() as u64;
-    checks.at_most(OVERTAKEN_MS_MAX, overtaken, &what);
+    // Handlers that become free together take prefetched jobs, and then none may be free for long.
+    let overtaken = if queue.shape.slots > 1 {
+        longest.passed_over
+    } else {
+        longest.overtaken
+    };
+    checks.at_most(OVERTAKEN_MS_MAX, overtaken.as_millis() as u64, &what);
 }

@@ -40,7 +40,7 @@ pub(super) struct QueueShape {
 pub(super) struct SimulatedQueue {
     pub(super) world: World,
     pub(super) handler: Arc<JobHandler>,
-    shape: QueueShape,
+    pub(super) shape: QueueShape,
     client: Client,
     producer: Producer,
     gateway: Option<Arc<TakeMember>>,

@@ -24,6 +24,8 @@ pub(super) struct LongestDelays {
     pub(super) late: Option<Duration>,
     /// Since a handler was free for them.
     pub(super) overtaken: Duration,
+    /// From their due time until a worker last received a new job in their place.
+    pub(super) passed_over: Duration,
 }
 
 impl LongestDelays {
@@ -39,6 +41,8 @@ pub(super) struct RetryDelays {
     pending: BTreeMap<usize, PendingRetry>,
     /// The jobs that workers have received, and not answered.
     held: BTreeSet<usize>,
+    /// How many deploys have killed the worker of each job.
+    kills: BTreeMap<usize, u32>,
     longest: LongestDelays,
 }
 
@@ -48,6 +52,7 @@ impl RetryDelays {
         let now = clock::now();
         self.held.extend(jobs);
 
+        let has_retry = jobs.iter().any(|job| self.pending.contains_key(job));
         let mut last_new_job = None;
         for job in jobs {
             match self.pending.remove(job) {
@@ -59,8 +64,11 @@ impl RetryDelays {
 
         for (job, retry) in &mut self.pending {
             let goes_first = !retry.is_interrupted || *job < new_job;
-            if goes_first && now >= retry.due + ANSWER_TIME {
+            // The suspect of two crashes comes alone, so it cannot join another retry's batch.
+            let may_join = !has_retry || self.kills.get(job).is_none_or(|kills| *kills < 2);
+            if goes_first && may_join && now >= retry.due + ANSWER_TIME {
                 retry.overtaken.get_or_insert(now);
+                self.longest.passed_over = self.longest.passed_over.max(now - retry.due);
             }
         }
     }
@@ -81,6 +89,7 @@ impl RetryDelays {
         }
 
         for job in std::mem::take(&mut self.held) {
+            *self.kills.entry(job).or_default() += 1;
             self.expect(job, due, true);
         }
     }

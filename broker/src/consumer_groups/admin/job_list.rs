@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::internal::{FAILURES_BEFORE_TURNS, micros};
+use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Blob, Bounded, ErrorCode, JobContents, JobDetails, JobList, JobPlace, JobRetries, JobRetry,
     JobState, ListJobs, ListedJob, Offset, PartitionCursor, RecordBatch, RecordView, Start, Text,
@@ -29,7 +29,7 @@ use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::jobs::{FirstJobs, JobFilter, KnownJob};
 use crate::metadata::ConsumerGroup;
-use crate::partition::cursors::{FailedAttempts, RetryDelay};
+use crate::partition::cursors::RetryDelay;
 use crate::partition::{Partition, PartitionReadError};
 
 /// The bytes of a key in [`JobContents`].
@@ -109,8 +109,16 @@ impl ConsumerGroups {
     }
 
     /// What the log says about the earlier attempts of listed jobs.
-    pub(crate) fn job_retries(&self, name: &str, list: &JobList) -> Option<JobRetries> {
+    pub(crate) async fn job_retries(&self, name: &str, list: &JobList) -> Option<JobRetries> {
         let group = self.group(name).ok()?;
+        let is_due = |job: &ListedJob| job.state == JobState::RETRYING && job.due_us.is_none();
+        let mut attempts_max = u32::MAX;
+        if list.jobs.iter().any(is_due) {
+            let (answer, turn) = oneshot::channel();
+            self.send(&group, Input::RetryTurn, answer).await.ok()?;
+            attempts_max = turn.await.ok()?;
+        }
+
         let led = self.led_in("");
         let led: BTreeMap<_, _> = led.iter().map(|led| (place(led), led)).collect();
 
@@ -119,23 +127,17 @@ impl ConsumerGroups {
             let partition = led.get(&(at.topic.as_str(), at.partition))?;
             let failure = partition.cursors().read().get(group.id)?.failure(*offset)?;
 
-            let is_due = job.state == JobState::RETRYING && job.due_us.is_none();
+            // A retry that an operator has asked for has no time of failure.
+            let yields = failure.attempts > attempts_max && failure.delay != RetryDelay::default();
             Some(JobRetry {
                 waits: failure.waits.count,
-                waits_for_turn: is_due && takes_turns(failure),
+                waits_for_turn: is_due(job) && yields,
             })
         };
         let jobs = list.jobs.iter().map(|job| retry(job).unwrap_or_default());
         let jobs = Bounded::clipped(jobs);
         Some(JobRetries { jobs })
     }
-}
-
-/// A retry that an operator has asked for has no time of failure.
-fn takes_turns(failure: FailedAttempts) -> bool {
-    failure.failures() >= FAILURES_BEFORE_TURNS
-        && failure.waits.last_attempt != failure.attempts
-        && failure.delay != RetryDelay::default()
 }
 
 /// The first partitions whose leader may not know all jobs.

@@ -333,6 +333,7 @@ impl World {
             Action::Answer { .. } | Action::Suspect { .. } => {}
             Action::Lease(_)
             | Action::Await { .. }
+            | Action::CountRetryingLeaders
             | Action::ReadKeys { .. }
             | Action::ReadTimes { .. }
             | Action::Warn { .. }

@@ -202,9 +202,10 @@ impl WorkQueue {
             .get_mut(&key)
             .expect("the answers were checked against this partition");
         if !settle.settled.is_empty() {
-            self.turns.last_ack = now;
+            self.retries.budget.note_success();
         }
-        partition.last_ack = self.turns.last_ack;
+        let done = settle.settled.iter().map(|(_, length)| u64::from(*length));
+        self.answered += done.sum::<u64>() + settle.failed.len() as u64;
 
         // The leader itself has chosen the delays of answers by receipt.
         let marks_waits = checked

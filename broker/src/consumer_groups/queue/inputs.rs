@@ -22,6 +22,8 @@ impl WorkQueue {
                     load.state = state;
                 }
             }
+            QueueEvent::Resumed { stream, resumed } => self.resume(now, stream, &resumed),
+            QueueEvent::RetryingLeaders { others } => self.retries.leaders = others + 1,
             QueueEvent::Fetch { stream, fetch } => {
                 if let Some(load) = self.loads.get_mut(&stream) {
                     load.set_demand(fetch.demand, true);

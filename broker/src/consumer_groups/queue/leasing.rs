@@ -1,5 +1,6 @@
 //! Chooses which member of a work queue gets the next lease, and from which partition.
 
+use std::cmp::Reverse;
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -8,11 +9,8 @@ use quorate_protocol::ErrorCode;
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::queue::retry_time::{AttemptEnd, HeldJobs};
 use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, StreamNumber};
-
-/// A record that a member has held for this long is not only prefetched. The leader knows the start
-/// of a first attempt only to a second.
-const PREFETCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl WorkQueue {
     /// Leases ready records to the members that have capacity.
@@ -37,54 +35,68 @@ impl WorkQueue {
     }
 
     fn grant_lease(&mut self, now: Duration, stream: StreamNumber, shares: u64) {
-        let keys = self.ready_for(now, stream);
-        if keys
-            .iter()
-            .any(|key| self.lease_to(now, stream, *key, shares, now))
-        {
+        let attempts_max = self.retries.budget.attempts_max(now);
+        if self.lease_from_any(now, stream, shares, attempts_max) {
             return;
         }
 
-        // Failing jobs yield only to other jobs, which may come from another broker.
+        // Retries yield only to other jobs, which may come from another broker.
         let load = &self.loads[&stream];
-        let turn = self.turns.yields_until;
-        if turn > now
+        if attempts_max < u32::MAX
             && !load.state.is_occupied
             && !load.demand.untried
-            && keys
-                .iter()
-                .any(|key| self.lease_to(now, stream, *key, shares, turn))
+            && self.lease_from_any(now, stream, shares, u32::MAX)
         {
-            self.turns.yields_until = now;
+            self.retries.budget.forgive(now);
         }
     }
 
-    /// Charges the failed retries, once a member can take a record again.
-    pub(super) fn count_failed_retries(&mut self, now: Duration) {
-        if self.failed_retries.is_empty() || self.loads.values().all(|load| load.capacity() == 0) {
-            return;
-        }
-        let failed = std::mem::take(&mut self.failed_retries);
+    fn lease_from_any(
+        &mut self,
+        now: Duration,
+        stream: StreamNumber,
+        shares: u64,
+        attempts_max: u32,
+    ) -> bool {
+        let keys = self.ready_for(now, stream, attempts_max);
+        keys.into_iter()
+            .any(|key| self.lease_to(now, stream, key, shares, attempts_max))
+    }
 
-        // Each busy member has a slot, and so has each record that is held too long to be only
-        // prefetched.
-        let mut slots = self.loads.values().filter(|load| load.leased > 0).count() as u64;
-        if failed
-            .iter()
-            .any(|retry| retry.time.end >= retry.time.start + PREFETCH_TIME_MAX)
-        {
-            let since = now.saturating_sub(PREFETCH_TIME_MAX);
-            let partitions = self.partitions.values();
-            slots = slots.max(
-                partitions
-                    .map(|partition| partition.held_since(since, &self.members))
-                    .sum(),
-            );
+    /// Charges the retries that have ended since the last call.
+    pub(super) fn charge_retries(&mut self, now: Duration) {
+        let answered = std::mem::take(&mut self.answered);
+        if self.ended_retries.is_empty() {
+            if answered > 0 {
+                self.retries.note_activity(now);
+            }
+        } else {
+            let mut ended = std::mem::take(&mut self.ended_retries);
+            let held = self.held_jobs(answered, ended.len() as u64);
+            // After an outage, good retries would otherwise yield to the bad jobs of other leaders.
+            if !self.partitions.values().any(QueuePartition::has_untried) {
+                ended.retain(|retry| retry.end != AttemptEnd::Success);
+            }
+            self.retries.charge(now, &ended, held);
         }
 
-        for retry in failed {
-            self.turns
-                .charge(now, &retry, u32::try_from(slots).unwrap_or(u32::MAX));
+        if self.retries.may_overrun() && self.loads.values().any(|load| load.capacity() > 0) {
+            self.retries.end_overrun(now);
+        }
+    }
+
+    /// The jobs that were held before so many of them were answered, and so many retries ended.
+    fn held_jobs(&self, answered: u64, ended: u64) -> HeldJobs {
+        let partitions = self.partitions.values();
+        let by_members: u64 = self.loads.values().map(|load| load.leased).sum();
+        let by_receipts = partitions.clone().map(QueuePartition::receipt_leases).sum();
+        let running: u64 = partitions.map(QueuePartition::running_retries).sum();
+
+        HeldJobs {
+            // A job of a connected worker counts in both, and one of `take` only in the second.
+            all: by_members.max(by_receipts) + answered.max(ended),
+            retries: running + ended,
+            members: self.loads.values().filter(|load| load.leased > 0).count() as u64,
         }
     }
 
@@ -119,7 +131,12 @@ impl WorkQueue {
     }
 
     /// The partitions with records to lease, in the order in which they are tried for a member.
-    fn ready_for(&self, now: Duration, stream: StreamNumber) -> Vec<PartitionKey> {
+    fn ready_for(
+        &self,
+        now: Duration,
+        stream: StreamNumber,
+        attempts_max: u32,
+    ) -> Vec<PartitionKey> {
         let member = self
             .members
             .of(stream)
@@ -131,10 +148,7 @@ impl WorkQueue {
         let mut keys: Vec<PartitionKey> = keys.copied().collect();
 
         // Partitions with due retries come first, and of the others the next in turn.
-        let urgency = |partition: &QueuePartition| {
-            let line = partition.first_line(|line| self.turns.has_turn(now, line));
-            (line.is_none(), line)
-        };
+        let urgency = |partition: &QueuePartition| Reverse(partition.urgency(now, attempts_max));
         if self.settings.priority {
             let topics = &member.joining.topics;
             keys.sort_by_cached_key(|key| {
@@ -150,14 +164,14 @@ impl WorkQueue {
     }
 
     /// Leases records of one partition to a member. Returns whether it got any. Retries count if
-    /// they have their turn at `turn`.
+    /// they have at most `attempts_max`.
     fn lease_to(
         &mut self,
         now: Duration,
         stream: StreamNumber,
         key: PartitionKey,
         shares: u64,
-        turn: Duration,
+        attempts_max: u32,
     ) -> bool {
         let member = self
             .members
@@ -200,8 +214,7 @@ impl WorkQueue {
             is_trial: load.demand.untried,
             one_per_key: self.fetches.contains_key(&stream),
         };
-        let has_turn = |line| self.turns.has_turn(turn, line);
-        let Some((records, alone)) = partition.next_lease(limits, has_turn) else {
+        let Some((records, alone)) = partition.next_lease(now, limits, attempts_max) else {
             if !partition.has_work(now) {
                 self.ready.remove(&key);
                 self.changed.insert(key);
@@ -211,6 +224,10 @@ impl WorkQueue {
 
         let failed = partition.lease_to_member(id, &records);
         partition.note_start(now, &records);
+        self.retries.note_activity(now);
+        if partition.running_retries() > 0 && self.retries.take_count(now) {
+            self.actions.push(Action::CountRetryingLeaders);
+        }
         if !partition.changes.is_empty() {
             self.changed.insert(key);
         }

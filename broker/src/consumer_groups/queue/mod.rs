@@ -19,7 +19,8 @@ mod leasing;
 mod member_load;
 mod notices;
 mod partition;
-mod retry_turns;
+mod resumed_workers;
+mod retry_time;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,7 +33,7 @@ use quorate_protocol::{
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
-use crate::consumer_groups::queue::retry_turns::{FailedRetry, RetryTurns};
+use crate::consumer_groups::queue::retry_time::{EndedRetry, RetryTime};
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::{
     Action, GroupPartitions, JoinRefusal, Joining, NO_STREAM, Ownership, PartitionKey, QueueEvent,
@@ -60,9 +61,10 @@ pub(super) struct WorkQueue {
     withheld_until: VecDeque<(Duration, StreamNumber, u64)>,
     /// Sequence number of the last lease.
     last_lease: u64,
-    turns: RetryTurns,
-    /// The charged retries that have failed since a member could last take a record.
-    failed_retries: Vec<FailedRetry>,
+    retries: RetryTime,
+    /// The retries that have ended since the last poll, and the number of all answers.
+    ended_retries: Vec<EndedRetry>,
+    answered: u64,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
     /// Partitions with records that may be leased now.
     ready: BTreeSet<PartitionKey>,
@@ -78,7 +80,7 @@ pub(super) struct WorkQueue {
 }
 
 impl WorkQueue {
-    pub(super) fn new(settings: &GroupSettings) -> Self {
+    pub(super) fn new(settings: &GroupSettings, now: Duration) -> Self {
         Self {
             settings: settings.clone(),
             is_paused: false,
@@ -87,8 +89,9 @@ impl WorkQueue {
             fetches: BTreeMap::new(),
             withheld_until: VecDeque::new(),
             last_lease: 0,
-            turns: RetryTurns::new(),
-            failed_retries: Vec::new(),
+            retries: RetryTime::new(now),
+            ended_retries: Vec::new(),
+            answered: 0,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
             changed: BTreeSet::new(),
@@ -231,9 +234,8 @@ impl WorkQueue {
             return;
         };
 
-        partition.last_ack = self.turns.last_ack;
         partition.end_waits(&self.settings, now, self.wall_start);
-        self.failed_retries.append(&mut partition.failed_retries);
+        self.ended_retries.extend(partition.take_ended_retries());
         partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
         partition.update_taken_keys();
@@ -376,6 +378,10 @@ impl Strategy for WorkQueue {
         }
     }
 
+    fn retry_attempts_max(&self, now: Duration) -> u32 {
+        self.retries.budget.attempts_max(now)
+    }
+
     fn change_job(
         &mut self,
         now: Duration,
@@ -420,9 +426,6 @@ impl Strategy for WorkQueue {
             ..
         } = partitions;
         let names: BTreeMap<_, _> = cluster.into_iter().collect();
-        let own = led.keys().filter(|key| names.contains_key(key)).count();
-        let leaders = names.len().div_ceil(own.max(1)).max(1);
-        self.turns.leaders = u32::try_from(leaders).expect("a cluster has fewer partitions");
 
         let ended = self.partitions.extract_if(.., |key, partition| {
             led.get(key).is_none_or(|led| led.term != partition.term)
@@ -437,6 +440,8 @@ impl Strategy for WorkQueue {
             self.changed.insert(key);
         }
 
+        let resumed = self.loads.iter().filter(|(_, load)| load.resumed.is_some());
+        let resumed: Vec<_> = resumed.map(|(stream, _)| *stream).collect();
         for (key, led) in led {
             // The name is known only while a member consumes the topic.
             let name = names.get(&key).cloned();
@@ -468,6 +473,7 @@ impl Strategy for WorkQueue {
             self.sessions_at = now;
             let members: Vec<MemberId> = partition.members.keys().copied().collect();
             self.partitions.insert(key, partition);
+            self.end_missed_leases(now, key, &resumed);
             for id in members {
                 self.send_assignments(id, Some(key));
             }
@@ -554,7 +560,7 @@ impl Strategy for WorkQueue {
             for key in std::mem::take(&mut self.changed) {
                 self.visit(now, key);
             }
-            self.count_failed_retries(now);
+            self.charge_retries(now);
             self.grant_leases(now);
         }
         self.answer_fetches(now);
@@ -562,9 +568,7 @@ impl Strategy for WorkQueue {
         wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));
         wake = wake.min(self.sessions_at);
-        if self.turns.yields_until > now {
-            wake = wake.min(self.turns.yields_until);
-        }
+        wake = wake.min(self.retries.budget.next_turn(now).unwrap_or(wake));
         wake = wake.min(withheld_until.unwrap_or(wake));
         if !self.changed.is_empty() {
             wake = now;

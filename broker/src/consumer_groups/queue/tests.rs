@@ -122,7 +122,7 @@ impl World {
             ..GroupSettings::default()
         };
         let term = self.leaders.first().map_or(1, |leader| leader.term + 1);
-        let mut state = WorkQueue::new(&settings);
+        let mut state = WorkQueue::new(&settings, Duration::ZERO);
         state.set_paused(self.now, self.conditions.is_paused);
         let since = self.now + CUT_OFF;
         self.leaders.insert(0, Leader { state, term, since });
@@ -441,6 +441,7 @@ impl World {
         };
         match action {
             // The log of a leader that is cut off accepts nothing.
+            Action::CountRetryingLeaders => {}
             Action::Write { .. } if leader > 0 => {}
             Action::Write { partition, changes } => self.write(partition, changes),
             // No further record will come.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::{
     Announce, Claim, DeliveryNumbers, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams,
-    MemberProcess, MemberState, Settle, TopicPatterns, is_pattern, offset_ranges,
+    MemberProcess, MemberState, Settle, TopicPatterns, WorkerResumed, is_pattern, offset_ranges,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -263,6 +263,12 @@ impl Membership {
     pub(crate) async fn set_state(&self, state: MemberState) -> bool {
         let stream = self.stream;
         let event = QueueEvent::State { stream, state };
+        self.inputs.send(Input::Queue(event)).await.is_ok()
+    }
+
+    pub(crate) async fn resume(&self, resumed: WorkerResumed) -> bool {
+        let stream = self.stream;
+        let event = QueueEvent::Resumed { stream, resumed };
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use quorate_protocol::{
     DeliveryNumbers, Demand, ErrorCode, Fetch, Generation, HoldMode, LentRecord, LoansAnswered,
     MemberId, MemberProcess, MemberState, Missed, Offset, PartitionId, ProducerEpoch, RangeSet,
-    ReceiptsFailed, RemoteWorker, SettleLoans, Suspects, Text, TopicId, TopicPatterns, delivery_id,
+    ReceiptsFailed, RemoteWorker, SettleLoans, Suspects, Text, TopicId, TopicPatterns,
+    WorkerResumed, delivery_id,
 };
 
 use crate::auth::PrincipalKey;
@@ -69,6 +70,8 @@ pub(crate) enum Action {
         partition: PartitionKey,
         record: Option<Offset>,
     },
+    /// Report [`QueueEvent::RetryingLeaders`].
+    CountRetryingLeaders,
     /// Log that a limit is holding records back.
     Warn {
         partition: PartitionKey,
@@ -242,6 +245,13 @@ pub(crate) enum QueueEvent {
         stream: StreamNumber,
         state: MemberState,
     },
+    /// A member's worker has listed what it holds from its earlier connections.
+    Resumed {
+        stream: StreamNumber,
+        resumed: WorkerResumed,
+    },
+    /// How many other brokers lead a partition in which retries may keep failing.
+    RetryingLeaders { others: u32 },
     /// A member asks for a batch.
     Fetch { stream: StreamNumber, fetch: Fetch },
     /// A member reports which records of a partition it holds.

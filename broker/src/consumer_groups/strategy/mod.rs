@@ -81,6 +81,12 @@ pub(crate) trait Strategy: Send {
     /// The first running, retrying and delayed records of a partition.
     fn jobs(&self, now: Duration, stored: &StoredPosition<'_>, filter: &JobFilter) -> FirstJobs;
 
+    /// Due records with more attempts wait for their turn. In partition order, only the members know
+    /// that.
+    fn retry_attempts_max(&self, _now: Duration) -> u32 {
+        u32::MAX
+    }
+
     /// Retries or finishes a record, and returns its state before. Unless that is refused, a reply
     /// with `NO_STREAM` follows.
     fn change_job(

@@ -71,11 +71,6 @@ impl FailedAttempts {
             waits,
         }
     }
-
-    /// The attempts that have not asked for a delay.
-    pub(crate) const fn failures(self) -> u32 {
-        self.attempts.saturating_sub(self.waits.count)
-    }
 }
 
 impl GroupCursor {
@@ -205,6 +200,13 @@ impl GroupCursor {
         self.failed
             .iter()
             .map(|(offset, failure)| (*offset, *failure))
+    }
+
+    /// Whether a retry has left its record open. The attempts include one that runs with a lease.
+    pub(crate) fn has_failed_retry(&self) -> bool {
+        let running = |offset| u32::from(self.lessee(offset).is_some());
+        self.failed()
+            .any(|(offset, failure)| failure.attempts > 1 + running(offset))
     }
 
     /// The number of records that were parked.

@@ -20,9 +20,7 @@ use quorate_protocol::{ConsumerGroupId, Offset};
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::decode_changes;
 pub(crate) use crate::partition::cursors::change::{CursorChange, RetryDelay, encode_changes};
-pub(crate) use crate::partition::cursors::cursor::{
-    FAILED_MAX, FailedAttempts, GroupCursor, HOLDERS_MAX,
-};
+pub(crate) use crate::partition::cursors::cursor::{FAILED_MAX, GroupCursor, HOLDERS_MAX};
 use crate::partition::cursors::deliveries::DELIVERIES_MAX;
 pub(crate) use crate::partition::cursors::deliveries::{LeaseTerms, StoredDelivery};
 pub(crate) use crate::partition::cursors::details::BLOCK;

@@ -11,7 +11,7 @@ use quorate_protocol::{
     FEATURE_CALLERS, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_JOBS, FEATURE_WAITS,
     FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind,
     Limits, MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission,
-    Ping, Pong, ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text,
+    Ping, Pong, ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text, WorkerResumed,
 };
 use tokio::sync::mpsc;
 
@@ -357,6 +357,10 @@ async fn take(
             state.stores_leases &=
                 session.service().metadata().feature_level() >= STORED_LEASES_LEVEL;
             Ok(membership.set_state(state).await)
+        }
+        Kind::WORKER_RESUMED => {
+            let resumed = WorkerResumed::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership.resume(resumed).await)
         }
         Kind::FETCH => {
             let fetch = Fetch::decode_frame(&frame.header, &frame.body)?;

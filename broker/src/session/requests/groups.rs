@@ -45,11 +45,12 @@ pub(super) fn add_definition_details(session: &Session, reply: &mut TaggedReply)
 }
 
 /// Adds the earlier attempts to a page of jobs, unless the group has just been deleted.
-pub(super) fn add_job_retries(session: &Session, wanted: &ListJobs, reply: &mut TaggedReply) {
+pub(super) async fn add_job_retries(session: &Session, wanted: &ListJobs, reply: &mut TaggedReply) {
     let Ok(details) = JobDetails::from_bytes(reply.reply.body.as_bytes()) else {
         unreachable!("the body was encoded from a page of jobs");
     };
-    if let Some(retries) = groups(session).job_retries(wanted.name.as_str(), &details.list) {
+    let retries = groups(session).job_retries(wanted.name.as_str(), &details.list);
+    if let Some(retries) = retries.await {
         reply.add(&retries);
     }
 }

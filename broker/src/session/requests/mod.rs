@@ -151,7 +151,7 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
         if let DecodedRequest::Added(added) = &wanted
             && let AddedRequest::ListJobDetails(wanted, _) = &**added
         {
-            groups::add_job_retries(&session, wanted, &mut tagged);
+            Box::pin(groups::add_job_retries(&session, wanted, &mut tagged)).await;
         }
         if let Some(waits) = mean_waits.into_inner() {
             tagged.add(&waits);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use quorate_protocol::internal::RepeatedAttempt;
 use quorate_protocol::{ErrorCode, RangeSet};
 use tokio::sync::oneshot;
 
@@ -80,18 +81,25 @@ impl Assigned {
         let Some(owned) = state.holding(delivered) else {
             return (false, was_open);
         };
-        let failed_since = (counts && !answer.is_wait())
-            .then(|| owned.progress.delivered_at(offset))
+        let retry = (delivered.attempt > 1 && (counts || !failed))
+            .then(|| owned.progress.running_retry(offset))
             .flatten();
-        let wasted = failed_since.map(|since| (owned.progress.failures(offset), since));
         owned.answer(offset, answer, rules, now);
         let broker = owned.broker;
         let recalled = owned.progress.recalled;
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
 
-        if let Some((failures, since)) = wasted {
-            state.note_wasted(failures, now.saturating_sub(since), now);
+        if let Some((earlier, since)) = retry {
+            let attempt = RepeatedAttempt {
+                earlier,
+                has_succeeded: !failed,
+            };
+            state.charge_retry(now, attempt, now.saturating_sub(since));
         }
+        if !failed {
+            state.retry_budget.note_success();
+        }
+        state.answered_at = now;
         state.rate.add(now);
         state.lost.is_recent &= failed;
         let full = state.in_flight >= self.options.in_flight_max();
@@ -118,6 +126,17 @@ impl Assigned {
             return;
         }
         let now = self.core.clock.monotonic();
+        let partitions = state.partitions.values();
+        let retries = partitions.flat_map(|owned| owned.progress.running_retries());
+        for (earlier, since) in retries.collect::<Vec<_>>() {
+            let attempt = RepeatedAttempt {
+                earlier,
+                has_succeeded: true,
+            };
+            state.charge_retry(now, attempt, now.saturating_sub(since));
+        }
+
+        state.answered_at = now;
         let done = state
             .partitions
             .iter_mut()
@@ -130,6 +149,7 @@ impl Assigned {
             state.rate.add_many(now, records);
             state.lost.is_recent = false;
             state.breaker.succeeded();
+            state.retry_budget.note_success();
             state.finished(now, key, None, false);
             state.add_work(broker);
         }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_protocol::BrokerId;
+use quorate_protocol::internal::RepeatedAttempt;
 
 use crate::group::assigned::Assigned;
 use crate::group::owned::{self, BrokerSession};
@@ -41,7 +42,7 @@ impl Assigned {
         let mut late = Vec::new();
         let since = now.checked_sub(timeout);
         for (key, owned) in &mut state.partitions {
-            for (offset, _) in since
+            for (offset, attempt) in since
                 .map(|since| owned.progress.delivered_before(since))
                 .unwrap_or_default()
             {
@@ -51,14 +52,20 @@ impl Assigned {
                 state
                     .lost
                     .withdraw(owned::late(&format!("{topic}/{}", key.1)));
-                let failures = owned.progress.failures(offset);
                 owned.answer(offset, Answer::Overdue, rules, now);
-                late.push((owned.broker, *key, offset, failures));
+                late.push((owned.broker, *key, offset, attempt - 1));
             }
         }
 
-        for (broker, key, offset, failures) in &late {
-            state.note_wasted(*failures, timeout, now);
+        for (broker, key, offset, earlier) in &late {
+            if *earlier > 0 {
+                let attempt = RepeatedAttempt {
+                    earlier: *earlier,
+                    has_succeeded: false,
+                };
+                state.charge_retry(now, attempt, timeout);
+            }
+            state.answered_at = now;
             state.in_flight = state.in_flight.saturating_sub(1);
             state.finished(now, *key, Some(*offset), true);
             state.add_urgent_work(*broker);

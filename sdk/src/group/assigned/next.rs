@@ -120,7 +120,8 @@ impl Assigned {
 
         let untried = retry_at.is_some();
         let next = if untried || state.is_work_queue() {
-            self.choose(state, now, untried.then_some(0), taking)
+            let attempts_max = if untried { 0 } else { u32::MAX };
+            self.choose(state, now, attempts_max, taking)
         } else {
             self.choose_in_partition_order(state, now, taking)
         };
@@ -140,11 +141,11 @@ impl Assigned {
         &self,
         state: &mut AssignedState,
         now: Duration,
-        failures_max: Option<u32>,
+        attempts_max: u32,
         taking: Taking,
     ) -> NextDelivery {
         let one = taking == Taking::Independent;
-        let wanted = Wanted { one, failures_max };
+        let wanted = Wanted { one, attempts_max };
 
         let waiting = state.guard.waiting.take();
         match waiting.map(|key| state.next_of(key, now, wanted)) {

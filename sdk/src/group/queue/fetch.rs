@@ -13,9 +13,9 @@ use crate::group::state::{AssignedState, Ending, Interest};
 /// For this long after a round, records whose keys have become free are delivered without another
 /// one. Otherwise each record of a busy key would take a round trip.
 const BUSY_KEY_TIME: Duration = Duration::from_millis(100);
-/// How long a broker may take to lease a retry, besides its round trip. A broker that has died
-/// delays a full batch by no more than this.
-const RETRY_WAIT: Duration = Duration::from_millis(100);
+/// How long a broker may take to lease the retries for a full batch, besides its round trip. A
+/// broker that has died delays the batch by no more than this.
+const BATCH_ANSWER_TIME: Duration = Duration::from_millis(100);
 
 impl AssignedState {
     /// How many prefetched records can be delivered, and how many wait for their keys.
@@ -78,14 +78,6 @@ impl AssignedState {
         }
     }
 
-    /// Until when a full batch waits for the brokers that have not answered. A slow application
-    /// would leave their retries waiting until its next batch.
-    fn retry_wait_end(&mut self, now: Duration, round: Round) -> Option<Duration> {
-        let began = round.until - ROUND_TIME_MAX;
-        let end = began + self.longest_rtt() + RETRY_WAIT;
-        (now < end && self.speed(now) <= 1).then_some(end)
-    }
-
     /// Until when a batch of `max` records waits for the brokers. `None`: it has what there is.
     fn collect(&mut self, now: Duration, max: usize, wait: BatchWait) -> Option<Duration> {
         let (ready, blocked) = self.count_prefetched();
@@ -93,7 +85,8 @@ impl AssignedState {
         let awaited = round.and_then(|round| self.awaited(now, round.until));
         // The broker of a retry or of a preferred topic need not be the first to answer.
         if ready >= max && !(self.has_priority && awaited.is_some()) {
-            return awaited.min(round.and_then(|round| self.retry_wait_end(now, round)));
+            let asked_at = round?.until - ROUND_TIME_MAX;
+            return awaited.min(self.answers_awaited(now, asked_at, BATCH_ANSWER_TIME));
         }
         let completed = self.batch.completed;
         let is_recent = completed.is_some_and(|time| now < time + BUSY_KEY_TIME);

@@ -1,7 +1,6 @@
 //! Work queues (`group.order = none` or `key`): brokers lease individual records to members, and
 //! several members can consume one partition.
 
-pub(super) mod answer_wait;
 mod demand;
 mod fetch;
 pub(super) mod fetch_round;

@@ -13,13 +13,31 @@ use crate::group::state::AssignedState;
 /// Up to this speed, an application counts as slow when it has a retry. A faster one has prefetched
 /// new jobs before that retry, and preferring them all could starve the other partitions.
 const SLOW_SPEED_MAX: usize = 3;
+/// How long a broker may take to lease a single record, besides its round trip.
+const JOB_ANSWER_TIME: Duration = Duration::from_millis(5);
+/// A broker without records sends no answer, so most of these waits last to their end. They take at
+/// most one of this many parts of the member's time.
+const TIME_PARTS: u32 = 20;
 
 impl AssignedState {
-    /// The member begins to ask all brokers for records.
+    /// Until when an application that has asked all brokers waits for those that have not answered,
+    /// if it is slow. Each gets its round trip and `answer_time`.
+    pub(super) fn answers_awaited(
+        &mut self,
+        now: Duration,
+        asked_at: Duration,
+        answer_time: Duration,
+    ) -> Option<Duration> {
+        let end = asked_at + self.longest_rtt() + answer_time;
+        (now < end && self.brokers.len() > 1 && self.speed(now) <= 1).then_some(end)
+    }
+
+    /// The member begins to ask all brokers for a record.
     pub(super) fn await_answers(&mut self, now: Duration) {
-        if self.brokers.len() > 1 && self.speed(now) <= 1 {
-            let rtt = self.longest_rtt();
-            self.answer_wait.begin(now, rtt);
+        if let Some(end) = self.answers_awaited(now, now, JOB_ANSWER_TIME)
+            && now >= self.answers_awaited_until + (end - now) * (TIME_PARTS - 1)
+        {
+            self.answers_awaited_until = end;
         }
     }
 
@@ -42,11 +60,11 @@ impl AssignedState {
         }
 
         // A batch has waited before its first record.
-        if let Some(until) = self.answer_wait.end(now)
+        if now < self.answers_awaited_until
             && !matches!(taking, Taking::InBatch { .. })
             && self.has_only_some_answers()
         {
-            return NextDelivery::Wait(Some(until));
+            return NextDelivery::Wait(Some(self.answers_awaited_until));
         }
         self.next_in_turn(now, wanted)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorate_protocol::{HoldMode, RemoteWorker};
+use quorate_protocol::{HoldMode, MemberId, RemoteWorker};
 
 use crate::error::{Error, Result};
 use crate::group::owned::BrokerSession;
@@ -59,6 +59,13 @@ impl Group {
                 None => Ok(leased),
             }
         }
+    }
+
+    /// The id with which the brokers know this member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn member_id(&self) -> MemberId {
+        self.assigned.member
     }
 
     /// [`Client::settle`](crate::Client::settle) for this group.

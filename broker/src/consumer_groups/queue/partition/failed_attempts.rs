@@ -4,23 +4,57 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_protocol::internal::retry_rank;
 use quorate_protocol::{JobState, MemberId, Offset, RangeSet};
 
-use crate::consumer_groups::queue::retry_turns::{FailureHistory, RetryLine};
+use crate::consumer_groups::queue::retry_time::{AttemptEnd, EndedRetry};
 use crate::consumer_groups::strategy::jobs::KnownJob;
 
 /// Maximum failed records in one lease.
 pub(super) const LISTED_MAX: usize = 1_024;
+
+/// The attempts that a record has had.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FailureHistory {
+    pub(super) attempts: u32,
+    /// Those of them that have asked for a delay.
+    pub(super) waits: u32,
+    /// Whether an operator has asked for the next one.
+    pub(super) is_requested: bool,
+}
+
+impl FailureHistory {
+    pub(super) const fn failures(self) -> u32 {
+        self.attempts.saturating_sub(self.waits)
+    }
+
+    pub(super) fn after(self, attempts: u32, is_wait: bool) -> Self {
+        // A member that got a delayed job too early gives it back without an attempt.
+        let waits = self.waits + u32::from(is_wait && attempts > self.attempts);
+        Self {
+            attempts,
+            waits: waits.min(attempts),
+            is_requested: false,
+        }
+    }
+
+    /// Its rank among the due retries; `None` before the first attempt. No budget holds back
+    /// rank 0.
+    fn rank(self) -> Option<u32> {
+        let ranked = if self.is_requested { 0 } else { self.attempts };
+        (self.attempts > 0).then(|| retry_rank(ranked))
+    }
+}
+
+/// Since when a retry is due, and a number that is unique.
+type DuePlace = (Duration, u64);
 
 #[derive(Debug, Default)]
 struct RetryState {
     history: FailureHistory,
     /// When the backoff or the receipt lease ends.
     due: Option<Duration>,
-    /// Its place among the due retries of its line.
-    place: u64,
-    /// When this leader has last leased it.
-    started: Option<Duration>,
+    place: DuePlace,
 }
 
 /// The failed records of one partition.
@@ -30,33 +64,37 @@ pub(super) struct FailedAttempts {
     waiting: BTreeSet<(Duration, Offset)>,
     /// The records with at least one failed attempt.
     tried: RangeSet,
-    /// Those of them that do not wait, by their places. A record keeps its place while a member
-    /// holds it, because that may return it.
-    due: BTreeMap<RetryLine, BTreeMap<u64, Offset>>,
+    /// Those of them that do not wait, by their ranks and places. A record keeps its place while a
+    /// member holds it, because that may return it.
+    due: BTreeMap<u32, BTreeMap<DuePlace, Offset>>,
     last_place: u64,
+    /// The retries that this leader has leased: when, and after how many attempts.
+    running: BTreeMap<Offset, (Duration, u32)>,
+    /// Those that have ended since the last visit.
+    pub(super) ended: Vec<EndedRetry>,
     /// The records whose last attempt an operator has ended, each with the member that held it.
     pub(super) revoked: BTreeMap<Offset, MemberId>,
 }
 
 impl FailedAttempts {
-    /// Sets the failed attempts of a record, which is then due.
-    pub(super) fn add(&mut self, offset: Offset, history: FailureHistory) {
+    /// Sets the failed attempts of a record, which is then due since this time.
+    pub(super) fn add(&mut self, offset: Offset, history: FailureHistory, since: Duration) {
         self.forget(offset, offset.next());
         self.records.entry(offset).or_default().history = history;
         if history.attempts > 0 {
             self.tried.insert(offset, offset.next());
         }
-        self.enqueue(offset);
+        self.enqueue(offset, since);
     }
 
-    fn enqueue(&mut self, offset: Offset) {
+    fn enqueue(&mut self, offset: Offset, since: Duration) {
         if let Some(record) = self.records.get_mut(&offset)
-            && let Some(line) = record.history.line()
+            && let Some(rank) = record.history.rank()
         {
             self.last_place += 1;
-            record.place = self.last_place;
+            record.place = (since, self.last_place);
             self.due
-                .entry(line)
+                .entry(rank)
                 .or_default()
                 .insert(record.place, offset);
         }
@@ -69,10 +107,8 @@ impl FailedAttempts {
         };
         if let Some(due) = record.due.take() {
             self.waiting.remove(&(due, offset));
-        } else if let Some(line) = record
-            .history
-            .line()
-            .and_then(|line| self.due.get_mut(&line))
+        } else if let Some(rank) = record.history.rank()
+            && let Some(line) = self.due.get_mut(&rank)
         {
             line.remove(&record.place);
         }
@@ -89,7 +125,7 @@ impl FailedAttempts {
     pub(super) fn end_wait(&mut self, offset: Offset) -> Option<Duration> {
         let due = self.records.get(&offset)?.due?;
         self.dequeue(offset);
-        self.enqueue(offset);
+        self.enqueue(offset, due);
         Some(due)
     }
 
@@ -98,13 +134,15 @@ impl FailedAttempts {
         self.due.values().map(|line| line.len() as u64).sum()
     }
 
-    /// Those of one line, in the order in which they became due.
-    pub(super) fn due_in(&self, line: RetryLine) -> impl Iterator<Item = Offset> {
-        self.due
-            .get(&line)
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .copied()
+    /// Their ranks up to `most`.
+    pub(super) fn due_ranks(&self, most: u32) -> impl Iterator<Item = u32> {
+        self.due.range(..=most).map(|(rank, _)| *rank)
+    }
+
+    /// Those of one rank, in the order in which they became due, and with that time.
+    pub(super) fn due_in(&self, rank: u32) -> impl Iterator<Item = (Duration, Offset)> {
+        let line = self.due.get(&rank).into_iter().flatten();
+        line.map(|((since, _), offset)| (*since, *offset))
     }
 
     pub(super) fn history(&self, offset: Offset) -> FailureHistory {
@@ -112,16 +150,45 @@ impl FailedAttempts {
         record.map(|record| record.history).unwrap_or_default()
     }
 
-    pub(super) fn note_start(&mut self, now: Duration, leased: &RangeSet) {
+    /// Begins the time of the retries among leased records. Those below `unrecorded_below` count as
+    /// such.
+    pub(super) fn start_retries(
+        &mut self,
+        now: Duration,
+        leased: &RangeSet,
+        unrecorded_below: Offset,
+    ) {
         for (from, to) in leased.iter() {
-            for (_, record) in self.records.range_mut(from..to) {
-                record.started = Some(now);
+            for offset in (from.get()..to.min(unrecorded_below).get()).map(Offset::new) {
+                self.running.insert(offset, (now, u32::MAX));
+            }
+            let records = self.records.range(from..to);
+            for (offset, record) in records.filter(|(_, record)| record.history.attempts > 0) {
+                self.running.insert(*offset, (now, record.history.attempts));
             }
         }
     }
 
-    pub(super) fn started(&self, offset: Offset) -> Option<Duration> {
-        self.records.get(&offset)?.started
+    /// Ends the time of the retries in a range, which is then charged.
+    pub(super) fn end_retries(&mut self, from: Offset, to: Offset, end: AttemptEnd) {
+        for (_, (leased_at, earlier)) in self.running.extract_if(from..to, |_, _| true) {
+            self.ended.push(EndedRetry {
+                earlier,
+                leased_at,
+                end,
+            });
+        }
+    }
+
+    /// Forgets the time of the retries in a range, which have not run.
+    pub(super) fn cancel_retries(&mut self, start: Offset, end: Offset) {
+        self.running
+            .extract_if(start..end, |_, _| true)
+            .for_each(drop);
+    }
+
+    pub(super) fn running_retries(&self) -> u64 {
+        self.running.len() as u64
     }
 
     pub(super) fn is_waiting(&self, offset: Offset) -> bool {
@@ -144,6 +211,9 @@ impl FailedAttempts {
     pub(super) fn forget(&mut self, start: Offset, end: Offset) {
         if !self.tried.is_empty() {
             self.tried.remove(start, end);
+        }
+        if !self.running.is_empty() {
+            self.cancel_retries(start, end);
         }
         while let Some((offset, _)) = self.records.range(start..end).next() {
             let offset = *offset;

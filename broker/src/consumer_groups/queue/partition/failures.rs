@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::{CRASH_REASON, millis};
+use quorate_protocol::internal::{CRASH_REASON, TIMEOUT_REASON, millis};
 use quorate_protocol::{
     FailedRecord, GroupSettings, LentRecord, MemberId, Offset, RangeSet, is_delivery_of, retry_wait,
 };
 
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::queue::retry_turns::{FailedRetry, FailureHistory, RetryLine};
+use crate::consumer_groups::queue::partition::failed_attempts::FailureHistory;
+use crate::consumer_groups::queue::partition::receipt_leases::EXPIRY_REASON;
+use crate::consumer_groups::queue::retry_time::AttemptEnd;
 use crate::consumer_groups::strategy::retry_policy::{DelayKind, after_silence, stored_failure};
-use crate::partition::cursors::{CursorChange, FAILED_MAX, FailedAttempts, GroupCursor};
+use crate::partition::cursors::{CursorChange, FAILED_MAX, GroupCursor};
 
 impl QueuePartition {
     /// Loads the persisted failures. The log counts the attempt of a timed lease among them.
@@ -30,12 +32,12 @@ impl QueuePartition {
 
         for (offset, failure) in failures {
             let is_leased = cursor.lessee(offset).is_some();
-            let attempts = failure.attempts.saturating_sub(u32::from(is_leased));
-            let history = FailureHistory::stored(FailedAttempts {
-                attempts,
-                ..failure
-            });
-            self.failed.add(offset, history);
+            let history = FailureHistory {
+                attempts: failure.attempts.saturating_sub(u32::from(is_leased)),
+                waits: failure.waits.count,
+                is_requested: false,
+            };
+            self.failed.add(offset, history, now);
 
             let due = now + failure.delay.left(wall_start + now);
             if is_leased || due > now {
@@ -111,12 +113,12 @@ impl QueuePartition {
     ) {
         let offset = failed.offset;
         let before = self.failed.history(offset);
-        let history = if kind == DelayKind::Wait {
-            before.after_wait(failed.attempts)
-        } else {
-            self.note_charge(offset, now);
-            before.after_failure(failed.attempts, now, self.last_ack)
+        let history = before.after(failed.attempts, kind == DelayKind::Wait);
+        let end = match failed.reason.as_str() {
+            TIMEOUT_REASON | EXPIRY_REASON => AttemptEnd::Timeout,
+            _ => AttemptEnd::Failure,
         };
+        self.failed.end_retries(offset, offset.next(), end);
 
         let mut failed = failed.clone();
         if let DelayKind::Backoff(first) = kind {
@@ -132,7 +134,7 @@ impl QueuePartition {
         }
 
         self.drop_records(offset, offset.next());
-        self.failed.add(offset, history);
+        self.failed.add(offset, history, now);
         self.failed
             .wait(offset, now + Duration::from_millis(failed.delay_ms));
     }
@@ -149,19 +151,6 @@ impl QueuePartition {
         let failed = after_silence(settings, record, reason);
         let kind = DelayKind::of(settings, &failed, true);
         self.count_failure(&failed, kind, now, wall_start);
-    }
-
-    /// Notes the time of a failed attempt, if its record had failed often enough before.
-    fn note_charge(&mut self, offset: Offset, now: Duration) {
-        let history = self.failed.history(offset);
-        let is_unrecorded = history.attempts == 0 && offset < self.unrecorded_below;
-        let unrecorded = is_unrecorded.then_some(RetryLine::Unrecorded);
-
-        if let Some(line) = history.charged_line().or(unrecorded) {
-            let started = self.failed.started(offset);
-            let time = started.unwrap_or_else(|| self.lease_times.of(offset))..now;
-            self.failed_retries.push(FailedRetry { line, time });
-        }
     }
 
     pub(super) fn park(&mut self, offset: Offset) {

@@ -238,8 +238,10 @@ impl FreeRecords {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::consumer_groups::queue::retry_turns::FailureHistory;
+    use crate::consumer_groups::queue::partition::failed_attempts::FailureHistory;
 
     const LIMITS: LeaseLimits = LeaseLimits {
         capacity: 5_000,
@@ -274,7 +276,9 @@ mod tests {
     #[test]
     fn lease_lists_the_attempts_of_all_its_records() {
         let mut failed = FailedAttempts::default();
-        (0..3_000).for_each(|offset| failed.add(Offset::new(offset), FailureHistory::default()));
+        for offset in (0..3_000).map(Offset::new) {
+            failed.add(offset, FailureHistory::default(), Duration::ZERO);
+        }
         let (leased, _) = free(0..3_000)
             .next_untried(ALL, &failed, &RangeSet::default(), LIMITS)
             .unwrap();
@@ -286,7 +290,8 @@ mod tests {
     fn trial_gets_no_record_that_has_failed() {
         let mut failed = FailedAttempts::default();
         for offset in [0, 1, 3, 8, 9] {
-            failed.add(Offset::new(offset), FailureHistory::default().after_wait(1));
+            let history = FailureHistory::default().after(1, true);
+            failed.add(Offset::new(offset), history, Duration::ZERO);
         }
         let mut free = free(0..10);
 

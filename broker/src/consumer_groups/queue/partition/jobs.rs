@@ -8,11 +8,10 @@ use std::time::Duration;
 use quorate_protocol::{GroupSettings, JobState, MemberId, Offset, RangeSet};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::queue::retry_turns::LastAnswer;
+use crate::consumer_groups::queue::retry_time::EndedRetry;
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob, StoredPosition,
 };
-use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 
 impl QueuePartition {
@@ -58,29 +57,25 @@ impl QueuePartition {
 
     /// Remembers that these records have just been leased.
     pub(crate) fn note_start(&mut self, now: Duration, records: &RangeSet) {
-        self.failed.note_start(now, records);
+        self.failed
+            .start_retries(now, records, self.unrecorded_below);
         if !self.lease_times.try_add(now, records) {
             let running = self.running();
             self.lease_times.add_entry(now, records, running);
         }
     }
 
-    /// The number of records that connected members have held since this time, or longer.
-    pub(crate) fn held_since(&self, since: Duration, members: &Members) -> u64 {
-        let is_connected = |id: &MemberId| {
-            members
-                .get(*id)
-                .is_some_and(|member| member.stream.is_some())
-        };
-        let connected = self.members.iter().filter(|(id, _)| is_connected(id));
-        let mut held: RangeSet = connected
-            .flat_map(|(_, leases)| leases.held.iter())
-            .collect();
+    /// The retries that have ended since the last call.
+    pub(crate) fn take_ended_retries(&mut self) -> Vec<EndedRetry> {
+        std::mem::take(&mut self.failed.ended)
+    }
 
-        for (from, to) in self.lease_times.after(since) {
-            held.remove(from, to);
-        }
-        held.len()
+    pub(crate) fn running_retries(&self) -> u64 {
+        self.failed.running_retries()
+    }
+
+    pub(crate) fn receipt_leases(&self) -> u64 {
+        self.leases.len() as u64
     }
 
     /// Whether a member that has not claimed yet may hold a record in a range.
@@ -158,14 +153,14 @@ impl QueuePartition {
 
         let mut history = self.failed.history(offset);
         history.attempts = attempts;
-        history.last = LastAnswer::RetryRequest;
+        history.is_requested = true;
 
         let holder = job.holder.as_ref().map(|holder| holder.id);
         let revoked_from = holder.or_else(|| self.failed.revoked.get(&offset).copied());
 
         self.take_from_holder(offset);
         self.drop_records(offset, offset.next());
-        self.failed.add(offset, history);
+        self.failed.add(offset, history, Duration::ZERO);
         self.failed
             .revoked
             .extend(revoked_from.map(|id| (offset, id)));

@@ -10,7 +10,7 @@ const RESOLUTION: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct LeaseTimes {
     /// Counts for the records that an earlier leader has leased.
-    loaded: Duration,
+    pub(super) loaded: Duration,
     /// In the order of time. A record may also be in entries before that of its last lease.
     entries: Vec<(Duration, RangeSet)>,
 }
@@ -52,16 +52,6 @@ impl LeaseTimes {
         self.entries.retain(|(_, leased)| !leased.is_empty());
     }
 
-    /// The records of the entries that have begun after this time.
-    pub(super) fn after(&self, time: Duration) -> impl Iterator<Item = (Offset, Offset)> {
-        let later = self
-            .entries
-            .iter()
-            .rev()
-            .take_while(move |(since, _)| *since > time);
-        later.flat_map(|(_, leased)| leased.iter())
-    }
-
     pub(super) fn of(&self, offset: Offset) -> Duration {
         let last = self
             .entries
@@ -91,7 +81,6 @@ mod tests {
         assert_eq!(times.of(long), RESOLUTION);
         assert_eq!(times.of(retried), RESOLUTION * 9);
         assert_eq!(times.of(claimed), Duration::ZERO);
-        assert!(times.after(RESOLUTION).eq(again.iter()));
         assert_eq!(times.entries.len(), 2);
     }
 }

@@ -55,7 +55,7 @@ use crate::consumer_groups::queue::partition::free_records::FreeRecords;
 use crate::consumer_groups::queue::partition::lease_times::LeaseTimes;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::queue::partition::receipt_leases::ReceiptLease;
-use crate::consumer_groups::queue::retry_turns::FailedRetry;
+use crate::consumer_groups::queue::retry_time::AttemptEnd;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{
     KeysRead, Led, NO_STREAM, StreamNumber, WorkCounts,
@@ -118,10 +118,6 @@ pub(super) struct QueuePartition {
     failed: FailedAttempts,
     /// Records below this offset may have failed, although `failed` does not have them.
     unrecorded_below: Offset,
-    /// The charged retries that have failed since the last visit.
-    pub(super) failed_retries: Vec<FailedRetry>,
-    /// When a record of the group was last done on this broker, as of the last visit or answer.
-    pub(super) last_ack: Duration,
     leases: BTreeMap<Offset, ReceiptLease>,
     /// The receipt leases to detach after the next write, with their ids.
     detaching: Vec<(Offset, MemberId)>,
@@ -182,8 +178,6 @@ impl QueuePartition {
             reclaiming_below: Offset::ZERO,
             failed: FailedAttempts::default(),
             unrecorded_below: Offset::ZERO,
-            failed_retries: Vec::new(),
-            last_ack: Duration::ZERO,
             leases: BTreeMap::new(),
             detaching: Vec::new(),
             crashes: Crashes::default(),
@@ -419,6 +413,7 @@ impl QueuePartition {
     /// Frees records without an answer from their holder. The caller queues the change that ends
     /// their leases, and they are leased again once it is committed.
     fn reclaim(&mut self, start: Offset, end: Offset) {
+        self.failed.end_retries(start, end, AttemptEnd::Failure);
         self.free.insert(start, end);
         self.await_write(end);
     }
@@ -474,6 +469,7 @@ impl QueuePartition {
             for offset in self.leased_in(from, to) {
                 self.return_lease(offset);
             }
+            self.failed.cancel_retries(from, to);
             self.free.insert(from, to);
             records += to.distance_from(from);
         }
@@ -487,6 +483,7 @@ impl QueuePartition {
         let mut freed = self.take_repeats(id, settle.from, &mut runs);
         for (start, end) in offset_ranges(settle.from, &runs) {
             freed += self.take_held(id, start, end);
+            self.failed.end_retries(start, end, AttemptEnd::Success);
             self.settle_range(start, end);
         }
         if !runs.is_empty() {
@@ -528,6 +525,7 @@ impl QueuePartition {
             .expect("only a member with an assignment claims");
         // A claim replaces what the member held: leases can be lost with its earlier stream.
         for (start, end) in std::mem::take(&mut leases.held).iter() {
+            self.failed.cancel_retries(start, end);
             self.free.insert(start, end);
         }
 

@@ -1,48 +1,68 @@
-//! Chooses the records of the next lease in one partition: retries of one line, or untried ones.
+//! Chooses the records of the next lease in one partition: retries of one rank, or untried ones.
 
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use quorate_protocol::internal::retry_urgency;
 use quorate_protocol::{Offset, RangeSet};
 
 use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::queue::partition::failed_attempts::LISTED_MAX;
-use crate::consumer_groups::queue::retry_turns::RetryLine;
 
 /// How many suspects of crashes are searched for one that is free.
 const SUSPECTS_SEARCHED: usize = 64;
+/// The rank of the records that may have failed under an earlier leader, whose log had no room for
+/// that.
+const UNRECORDED: u32 = u32::MAX;
 
 impl QueuePartition {
-    /// Chooses from the first line that has its turn, or else from the untried records. Also
+    /// Chooses the most urgent retries with at most `attempts_max`, or else untried records. Also
     /// returns whether the member must hold nothing else.
     pub(in crate::consumer_groups::queue) fn next_lease(
         &mut self,
+        now: Duration,
         limits: LeaseLimits,
-        has_turn: impl Fn(RetryLine) -> bool,
+        attempts_max: u32,
     ) -> Option<(RangeSet, bool)> {
         if limits.is_trial {
             return self.next_trial(limits);
         }
 
-        let mut lines = RetryLine::ALL.into_iter().filter(|line| has_turn(*line));
-        let retries = lines.find_map(|line| match line {
-            RetryLine::Unrecorded if self.has_unrecorded() => {
-                self.next_untried(Offset::ZERO, limits)
-            }
-            _ => self.next_retries(line, limits),
+        let mut ranks: Vec<_> = self.urgencies(now, attempts_max).collect();
+        ranks.sort_by_key(|(urgency, _)| Reverse(*urgency));
+        let retries = ranks.into_iter().find_map(|(_, rank)| match rank {
+            UNRECORDED => self.next_untried(Offset::ZERO, limits),
+            _ => self.next_retries(rank, limits),
         });
         retries.or_else(|| self.next_untried(self.unrecorded_below, limits))
     }
 
-    /// The first line that has its turn and a record to lease.
-    pub(in crate::consumer_groups::queue) fn first_line(
+    /// That of the most urgent retry with at most `attempts_max`.
+    pub(in crate::consumer_groups::queue) fn urgency(
         &self,
-        has_turn: impl Fn(RetryLine) -> bool,
-    ) -> Option<RetryLine> {
-        let mut lines = RetryLine::ALL.into_iter().filter(|line| has_turn(*line));
-        lines.find(|line| match line {
-            RetryLine::Ordinary if self.has_uncounted_retry() => true,
-            RetryLine::Unrecorded => self.has_unrecorded(),
-            _ => self.leasable_retries(*line).next().is_some(),
-        })
+        now: Duration,
+        attempts_max: u32,
+    ) -> Option<Duration> {
+        if self.has_uncounted_retry() {
+            return Some(Duration::MAX);
+        }
+        let urgencies = self.urgencies(now, attempts_max);
+        urgencies.map(|(urgency, _)| urgency).max()
+    }
+
+    /// The ranks with a record to lease, each with the urgency of its first one.
+    fn urgencies(&self, now: Duration, attempts_max: u32) -> impl Iterator<Item = (Duration, u32)> {
+        let firsts = self.failed.due_ranks(attempts_max).filter_map(|rank| {
+            let (since, _) = self.leasable_retries(rank).next()?;
+            Some((since, rank))
+        });
+        let has_unrecorded = attempts_max == UNRECORDED && self.has_unrecorded();
+        let unrecorded = has_unrecorded.then_some((self.lease_times.loaded, UNRECORDED));
+
+        firsts
+            .chain(unrecorded)
+            .map(move |(since, rank)| (retry_urgency(rank, now.saturating_sub(since)), rank))
     }
 
     fn has_unrecorded(&self) -> bool {
@@ -82,11 +102,11 @@ impl QueuePartition {
             .next_untried(range, &self.failed, self.crashes.alone(), limits)
     }
 
-    fn next_retries(&self, line: RetryLine, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
+    fn next_retries(&self, rank: u32, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
         let most = limits.capacity.min(limits.share).min(LISTED_MAX as u64);
         let mut leased = RangeSet::default();
 
-        for offset in self.leasable_retries(line) {
+        for (_, offset) in self.leasable_retries(rank) {
             let is_alone = limits.isolates && self.crashes.alone().contains(offset);
             if is_alone && !(limits.is_idle && leased.is_empty()) {
                 continue;
@@ -100,19 +120,23 @@ impl QueuePartition {
         (!leased.is_empty()).then_some((leased, false))
     }
 
-    fn leasable_retries(&self, line: RetryLine) -> impl Iterator<Item = Offset> {
+    fn leasable_retries(&self, rank: u32) -> impl Iterator<Item = (Duration, Offset)> {
         let range = self.leasable_from()..self.timed_below;
         self.failed
-            .due_in(line)
-            .filter(move |offset| range.contains(offset) && self.free.may_lease(*offset))
+            .due_in(rank)
+            .filter(move |(_, offset)| range.contains(offset) && self.free.may_lease(*offset))
+    }
+
+    /// Whether a record without any attempt may wait for a member.
+    pub(in crate::consumer_groups::queue) fn has_untried(&self) -> bool {
+        self.free
+            .first_untried(self.leasable_from(), self.timed_below)
+            .is_some()
     }
 
     /// Whether a record may be leased, if only one that waits for its turn.
     pub(super) fn has_next(&self) -> bool {
-        let untried = self
-            .free
-            .first_untried(self.leasable_from(), self.timed_below);
-        let mut lines = RetryLine::ALL.into_iter();
-        untried.is_some() || lines.any(|line| self.leasable_retries(line).next().is_some())
+        let mut ranks = self.failed.due_ranks(u32::MAX);
+        self.has_untried() || ranks.any(|rank| self.leasable_retries(rank).next().is_some())
     }
 }

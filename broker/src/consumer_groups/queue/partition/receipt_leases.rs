@@ -52,7 +52,7 @@ use crate::partition::cursors::{
     CursorChange, GroupCursor, LeaseTerms, RetryDelay, StoredDelivery,
 };
 
-const EXPIRY_REASON: &str = "the lease ended without an answer";
+pub(super) const EXPIRY_REASON: &str = "the lease ended without an answer";
 
 #[derive(Debug)]
 pub(super) struct ReceiptLease {
@@ -279,6 +279,14 @@ impl QueuePartition {
         });
     }
 
+    /// Ends a lease that no member holds, and frees its record without an attempt.
+    pub(crate) fn free_leased(&mut self, offset: Offset) {
+        self.return_lease(offset);
+        self.failed.end_wait(offset);
+        self.failed.cancel_retries(offset, offset.next());
+        self.reclaim(offset, offset.next());
+    }
+
     /// Ends a lease whose record runs again already, so that its backoff is over.
     fn end_answered_lease(&mut self, offset: Offset) {
         let lease = self
@@ -291,7 +299,7 @@ impl QueuePartition {
                 let attempt = self.failed.next_attempt(offset);
                 let mut history = self.failed.history(offset);
                 history.attempts = attempt;
-                self.failed.add(offset, history);
+                self.failed.add(offset, history, Duration::ZERO);
                 self.changes.push(CursorChange::Fail {
                     offset,
                     attempts: attempt,
@@ -314,8 +322,7 @@ impl QueuePartition {
     ) {
         let lease = &self.leases[&offset];
         let Some(reason) = lease.failure else {
-            self.return_lease(offset);
-            return self.reclaim(offset, offset.next());
+            return self.free_leased(offset);
         };
 
         // Any job of the response may have killed the worker. So each comes alone after two such

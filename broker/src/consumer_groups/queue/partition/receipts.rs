@@ -37,6 +37,13 @@ impl QueuePartition {
         self.leases.get(&offset).map(|lease| &lease.delivery)
     }
 
+    /// All records with a receipt lease, and their deliveries.
+    pub(crate) fn leased_deliveries(&self) -> impl Iterator<Item = (Offset, &StoredDelivery)> {
+        self.leases
+            .iter()
+            .map(|(offset, lease)| (*offset, &lease.delivery))
+    }
+
     /// Whether only the claim of a member can show that it holds a record.
     pub(crate) fn awaits_claim(&self, member: MemberId, offset: Offset) -> bool {
         !self.knows_leases_of(member) && !self.leases.contains_key(&offset) && self.is_open(offset)

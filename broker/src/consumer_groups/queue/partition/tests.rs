@@ -83,6 +83,9 @@ fn limited(attempts_max: u32) -> GroupSettings {
     }
 }
 
+/// When every retry of these tests has been due for about the same time.
+const LATER: Duration = Duration::from_secs(86_400);
+
 fn limits(capacity: u64) -> LeaseLimits {
     LeaseLimits {
         capacity,
@@ -97,7 +100,7 @@ fn limits(capacity: u64) -> LeaseLimits {
 /// Leases up to `capacity` records. Returns their offsets, and those that have failed before.
 fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
     let (records, _) = partition
-        .next_lease(limits(capacity), |_| true)
+        .next_lease(LATER, limits(capacity), u32::MAX)
         .unwrap_or_default();
     let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());
     (

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::{CRASH_REASON, millis};
+use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Backoffs, Bounded, Flags, GroupOrder, Message, Offset,
-    RangeSet, Term, offset_runs, retry_wait,
+    RangeSet, Term, offset_runs,
 };
 
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
 use crate::consumer_groups::strategy::events::{PartitionKey, StreamNumber};
-use crate::partition::cursors::{FailedAttempts, GroupCursor};
+use crate::partition::cursors::GroupCursor;
 
 /// Maximum runs in an Assign frame for a client without AssignDetails. Settled records beyond them
 /// are delivered to it again.
@@ -59,19 +59,10 @@ fn details(cursor: &GroupCursor) -> Vec<Bytes> {
 }
 
 /// The records of a cursor that still wait at this Unix time, as Backoffs frames.
-fn backoffs(cursor: &GroupCursor, first_backoff: Duration, wall: Duration) -> Vec<Bytes> {
-    // The session timeout uses up the backoff of a crash, so that begins again. Otherwise the next
-    // owner would crash before it has handled any record of its other partitions.
-    let left = |offset, failure: FailedAttempts| match cursor.park_reason(offset) {
-        Some(last) if last.reason == CRASH_REASON && failure.delay.delay_ms > 0 => {
-            retry_wait(first_backoff, failure.failures())
-        }
-        _ => failure.delay.left(wall),
-    };
-
+fn backoffs(cursor: &GroupCursor, wall: Duration) -> Vec<Bytes> {
     let waiting: Vec<_> = cursor
         .failed()
-        .map(|(offset, failure)| (offset, millis(left(offset, failure))))
+        .map(|(offset, failure)| (offset, millis(failure.delay.left(wall))))
         .filter(|(_, left_ms)| *left_ms > 0)
         .collect();
     let frames = waiting.chunks(DETAILS_FAILED_MAX).map(|part| {
@@ -145,8 +136,7 @@ impl Dispatcher {
                 frames = details(cursor);
                 if joining.delivers_early {
                     let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
-                    let first = Duration::from_millis(self.group.settings.retry_backoff_ms);
-                    frames.extend(backoffs(cursor, first, wall));
+                    frames.extend(backoffs(cursor, wall));
                 }
                 let open = RangeSet::from_iter([(assign.next, Offset::new(u64::MAX))]);
                 let suspects = self

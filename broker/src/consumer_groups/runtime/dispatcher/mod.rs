@@ -85,6 +85,8 @@ pub(crate) enum Input {
     Count(CountsSender),
     Jobs(PartitionKey, JobFilter, oneshot::Sender<FirstJobs>),
     ChangeJob(JobRequest),
+    /// Asks for [`Strategy::retry_attempts_max`].
+    RetryTurn(oneshot::Sender<u32>),
     /// Answers given with receipts. `unused` receives those that had no effect, and `stored` the
     /// result of the write.
     SettleReceipts {
@@ -173,9 +175,10 @@ impl Dispatcher {
         group: Arc<ConsumerGroup>,
         inputs: mpsc::Receiver<Input>,
     ) -> Self {
+        let now = groups.shared.parts.clock.monotonic();
         let mut strategy: Box<dyn Strategy> = match group.settings.order {
             GroupOrder::Partition => Box::new(PartitionedGroup::default()),
-            _ => Box::new(WorkQueue::new(&group.settings)),
+            _ => Box::new(WorkQueue::new(&group.settings, now)),
         };
         strategy.set_settings(&group.settings);
         let watchers = groups.shared.parts.metadata.dispatcher_watchers();
@@ -386,6 +389,10 @@ impl Dispatcher {
                 // The request may have timed out.
                 let _ = answer.send(self.jobs(now, partition, &filter));
             }
+            Input::RetryTurn(answer) => {
+                // The request may have timed out.
+                let _ = answer.send(self.strategy.retry_attempts_max(now));
+            }
             Input::ChangeJob(request) => self.add_job_request(now, request),
             Input::Settle(stream, settle) => self.settle(now, stream, &settle),
             Input::Queue(event) => self.strategy.take_event(now, event),
@@ -477,6 +484,7 @@ impl Dispatcher {
                 partition,
             } => self.assign(stream, assignment, partition),
             Action::Suspect { partition, record } => self.suspect(partition, record),
+            Action::CountRetryingLeaders => self.count_retrying_leaders(),
             Action::Warn { partition, what } => self.warn(partition, what),
             Action::ReadTimes { partition, from } => self.read_times(partition, from),
             Action::Recall { stream, assignment } => self.send(stream, &Recall { assignment }),

@@ -8,8 +8,11 @@ use quorate_protocol::{GroupOrder, PartitionId, TopicId};
 
 use crate::consumer_groups::log::lag::range;
 use crate::consumer_groups::runtime::dispatcher::{Dispatcher, FoundPartitions};
-use crate::consumer_groups::strategy::events::{GroupPartitions, Led, Ownership, PartitionKey};
+use crate::consumer_groups::strategy::events::{
+    GroupPartitions, Led, Ownership, PartitionKey, QueueEvent,
+};
 use crate::metadata::Topic;
+use crate::partition::cursors::GroupCursor;
 
 impl Dispatcher {
     /// Reloads the settings, the partitions, and which of them this broker leads.
@@ -51,6 +54,42 @@ impl Dispatcher {
         };
         self.strategy
             .set_partitions(parts.clock.monotonic(), partitions);
+    }
+
+    /// Tells a work queue how many other leaders may have retries that keep failing. A partition
+    /// without a replica on this broker may have some, at its preferred leader.
+    pub(super) fn count_retrying_leaders(&mut self) {
+        let topology = self.groups.shared.parts.metadata.topology();
+        let members = self.strategy.members().all();
+        let texts = members.flat_map(|member| member.joining.topics.as_slice());
+        let texts: BTreeSet<&str> = texts.map(String::as_str).collect();
+
+        let mut leaders = BTreeSet::new();
+        for topic in topology.topics_matching(texts.iter().copied()) {
+            for (number, assignment) in (0..).zip(&topic.partitions) {
+                let key = (topic.id, PartitionId::new(number));
+                match self.partition(key) {
+                    _ if self.strategy.term(key).is_some() => {}
+                    Some(replica) => {
+                        let cursors = replica.cursors().read();
+                        if cursors
+                            .get(self.group.id)
+                            .is_some_and(GroupCursor::has_failed_retry)
+                        {
+                            let leader = replica.leadership().borrow().leader;
+                            let mut replicas = assignment.replicas.iter();
+                            let leader = replicas.find(|one| Some(one.replica) == leader);
+                            leaders.extend(leader.map(|leader| leader.broker));
+                        }
+                    }
+                    None => leaders.extend(assignment.replicas.first().map(|first| first.broker)),
+                }
+            }
+        }
+
+        let others = u32::try_from(leaders.len()).expect("a cluster has fewer brokers");
+        self.strategy
+            .take_event(self.now(), QueueEvent::RetryingLeaders { others });
     }
 
     /// The topics that matter even if no member consumes them.

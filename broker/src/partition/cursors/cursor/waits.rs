@@ -106,7 +106,8 @@ mod tests {
 
     fn failures(cursors: &Cursors) -> u32 {
         let cursor = cursors.get(GROUP).unwrap();
-        cursor.failure(WAITING).unwrap().failures()
+        let failure = cursor.failure(WAITING).unwrap();
+        failure.attempts - failure.waits.count
     }
 
     fn stored(cursors: &Cursors) -> Vec<u8> {

@@ -3,7 +3,6 @@
 use quorate_protocol::delivery_id;
 
 use super::*;
-use crate::consumer_groups::queue::retry_turns::RetryLine;
 use crate::partition::cursors::FAILED_MAX;
 
 const HOLD: Duration = Duration::from_secs(60);
@@ -42,11 +41,11 @@ fn with_gateway(log: &mut Cursors, records: u64) -> QueuePartition {
 }
 
 #[test]
-fn retries_go_in_the_order_in_which_they_are_due_until_their_fourth_failure() {
+fn retries_with_few_attempts_go_first_and_equal_ones_as_they_are_due() {
     let mut partition = lead(&mut log(), START);
     lease(&mut partition, 3);
 
-    for (offset, attempts, delay_ms) in [(0, 4, 1), (1, 1, 3), (2, 3, 2)] {
+    for (offset, attempts, delay_ms) in [(0, 4, 1), (1, 2, 3), (2, 3, 2)] {
         let failed = FailedRecord {
             attempts,
             ..first_failure(Offset::new(offset), delay_ms)
@@ -86,7 +85,6 @@ fn waits_lengthen_no_backoff_at_any_leader() {
         );
 
         assert_eq!(leader.next_change(START, START), Some(backoff));
-        assert!(leader.failed_retries.is_empty());
     }
 }
 
@@ -171,9 +169,7 @@ fn full_list_of_failures_costs_no_lease_and_no_turn() {
             attempt: 3
         }
     ));
-    let (first, _) = next
-        .next_lease(limits(1), |line| line != RetryLine::Unrecorded)
-        .unwrap();
+    let (first, _) = next.next_lease(START, limits(1), 1).unwrap();
     assert_eq!(first.first(), Some(untried));
     assert_eq!(lease(&mut next, 9).0, [unrecorded.get(), untried.get()]);
 }
@@ -192,7 +188,7 @@ fn pile_of_due_retries_hides_no_new_record() {
     }
     partition.end_waits(&limited(0), START, START);
 
-    assert_eq!(partition.next_lease(limits(1), |_| false), None);
+    assert_eq!(partition.next_lease(START, limits(1), 0), None);
 
     assert_eq!(partition.take_await(), Some(Offset::new(ENOUGH)));
     assert_eq!(lease(&mut partition, ENOUGH).1.len(), 1_024);

@@ -1,0 +1,104 @@
+//! In partition order, due retries share the time with the records of other partitions by the
+//! member's `RetryBudget`. In a work queue, the leaders do that.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use quorate_protocol::internal::{RepeatedAttempt, retry_urgency};
+
+use crate::group::assigned::Assigned;
+use crate::group::assigned::turns::earliest;
+use crate::group::owned::{NextDelivery, Taking, Wanted};
+use crate::group::state::AssignedState;
+
+/// A busy member searches its partitions for due retries this often.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
+/// The time in which the first records of a member's other partitions arrive.
+const ARRIVAL_TIME: Duration = Duration::from_millis(250);
+
+impl AssignedState {
+    /// Charges an attempt that is still in flight, and has run for this time.
+    pub(super) fn charge_retry(&mut self, now: Duration, attempt: RepeatedAttempt, took: Duration) {
+        if self.is_work_queue() {
+            return;
+        }
+
+        let slots = u32::try_from(self.in_flight.max(1)).unwrap_or(u32::MAX);
+        let mut time = took / slots;
+        if !attempt.has_succeeded {
+            // The other records in flight may only have waited behind it, as those of a batch do.
+            time = time.max(took.min(now.saturating_sub(self.answered_at)));
+        }
+        self.retry_budget.charge(now, attempt, time);
+    }
+
+    /// The member has got a record that has crashed an earlier owner, which has cost a session
+    /// timeout. If that record came first, the other partitions would never get any time.
+    pub(super) fn charge_crash(&mut self, now: Duration, session_timeout: Duration) {
+        self.retry_budget.yield_until(now + session_timeout);
+        self.crash_retry_at = now + ARRIVAL_TIME;
+    }
+
+    /// The most urgent retry with at most so many attempts.
+    fn next_retry(&mut self, now: Duration, attempts_max: u32, taking: Taking) -> NextDelivery {
+        let retries = self.partitions.iter().filter_map(|(key, owned)| {
+            let (attempts, due) = owned.next_attempts();
+            let urgency = || retry_urgency(attempts, now.saturating_sub(due));
+            (attempts > 0 || !due.is_zero()).then(|| (Reverse(urgency()), *key))
+        });
+        let mut retries: Vec<_> = retries.collect();
+        retries.sort_unstable();
+
+        let wanted = Wanted {
+            one: taking == Taking::Independent,
+            attempts_max,
+        };
+        let mut wake = None;
+        for (_, key) in retries {
+            match self.next_of(key, now, wanted) {
+                NextDelivery::Wait(due) => wake = earliest(wake, due),
+                next => return next,
+            }
+        }
+        NextDelivery::Wait(wake)
+    }
+}
+
+impl Assigned {
+    #[inline]
+    pub(super) fn choose_in_partition_order(
+        &self,
+        state: &mut AssignedState,
+        now: Duration,
+        taking: Taking,
+    ) -> NextDelivery {
+        let attempts_max = state.retry_budget.attempts_max(now);
+        if now >= state.retry_search_at {
+            match state.next_retry(now, attempts_max, taking) {
+                NextDelivery::Wait(_) => state.retry_search_at = now + SEARCH_INTERVAL,
+                next => return next,
+            }
+        }
+
+        // Retries beyond the budget yield only to a record that is ready, or is due meanwhile.
+        let spent_until = state.retry_budget.spent_until();
+        let wake = match self.choose(state, now, attempts_max, taking) {
+            NextDelivery::Wait(due) if now < spent_until => due,
+            next => return next,
+        };
+        if now < state.crash_retry_at {
+            return NextDelivery::Wait(earliest(wake, Some(state.crash_retry_at)));
+        }
+        if wake.is_some_and(|due| due <= spent_until) {
+            return NextDelivery::Wait(wake);
+        }
+
+        match state.next_retry(now, u32::MAX, taking) {
+            NextDelivery::Wait(due) => NextDelivery::Wait(earliest(wake, due)),
+            next => {
+                state.retry_budget.forgive(now);
+                next
+            }
+        }
+    }
+}
