@@ -113,10 +113,12 @@ async function consume(gateways: Gateways, topics: string[], work: Work, options
       await gateways.retry(call, async (send) => text(await send(request)));
     }
 
+    let previous: string | undefined;
     for (;;) {
-      const worker = { name, resume: member.receipts, handle_timeout_ms: limitMs || undefined };
+      const worker = { name, resume: member.receipts, previous, handle_timeout_ms: limitMs || undefined };
       const connection = await join(gateways, call, { group, topics, max: slots }, worker, hasBatches);
       const { reply, gateway } = connection;
+      previous = reply.member;
       if (reply.lease_ms === undefined && member.receipts.length > 0) {
         // This gateway is too old to continue the jobs.
         await leave(connection);
@@ -153,7 +155,7 @@ function join(
   gateways: Gateways,
   call: Call,
   wanted: { group: string; topics: string[]; max: number },
-  worker: { name: string; resume: string[]; handle_timeout_ms: number | undefined },
+  worker: { name: string; resume: string[]; previous: string | undefined; handle_timeout_ms: number | undefined },
   hasBatches: boolean,
 ): Promise<Connection> {
   return gateways.retry(call, async (send, gateway, token) => {
@@ -162,7 +164,9 @@ function join(
     const ask = async (more: object): Promise<SocketMessage | undefined> => {
       socket.send({ type: 'join', ...wanted, one_per_partition: true, raw: true, ...more });
       const next = await messages.next();
-      return next.done ? undefined : next.value;
+      if (next.done) return undefined;
+      // A gateway of version 0.9 lets the leases of the last connection expire instead.
+      return lacksField(next.value, 'previous') ? ask({ ...more, previous: undefined }) : next.value;
     };
 
     // A join must not create a group that was deleted meanwhile, and start over.

@@ -72,6 +72,9 @@ impl JoinedGroup {
             .forwarding()
             .stores_leases(true)
             .worker(Some(worker.clone()));
+        if let Some(held) = &request.resume {
+            joining = joining.resumes(request.previous, held);
+        }
         if let Some(from) = request.from {
             joining = joining.from(from);
         }

@@ -124,6 +124,9 @@ pub(crate) struct GroupAck {
     /// After a join of a work queue with resume: how long jobs outlive the connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease_ms: Option<u64>,
+    /// With lease_ms: what the next join gives as previous.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -263,6 +266,7 @@ impl ReplyWriter {
             inherited: Vec::new(),
             warnings: Vec::new(),
             lease_ms: None,
+            member: None,
         };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
@@ -277,12 +281,14 @@ impl ReplyWriter {
         lease_time: Option<Duration>,
     ) {
         let inherited = group.inherited().iter().map(InheritedView::from).collect();
+        let member = lease_time.map(|_| group.member_id().to_string());
         let group = Some(group.name());
         let content = GroupAck {
             status: "ok",
             inherited,
             warnings,
             lease_ms: lease_time.map(millis),
+            member,
         };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }

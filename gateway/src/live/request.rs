@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::{AckLevel, LoanReceipt, Message, MessageId, Start};
+use quorate_protocol::MemberId;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -115,6 +116,8 @@ pub(super) struct Join {
     pub(super) creates: bool,
     /// The jobs from earlier connections. `None`: the jobs of this client end with its connection.
     pub(super) resume: Option<Vec<LoanReceipt>>,
+    /// The member of the worker's last connection. Only with `resume`.
+    pub(super) previous: Option<MemberId>,
     /// How long the worker may take for a record. Only with `resume`.
     pub(super) handle_timeout: Option<Duration>,
 }
@@ -178,6 +181,9 @@ pub(crate) struct RequestFields {
     /// The name of the worker in the list of jobs, at most 128 bytes.
     name: Option<String>,
     resume: Option<ResumeField>,
+    /// The `member` of the worker's last join. The jobs of that connection which `resume` does not
+    /// list are delivered again at once.
+    previous: Option<String>,
     /// A position, or the id of a server-sent event, after which a subscription continues. Unlike
     /// resume, it names its topic. It takes precedence over from and last_n.
     after: Option<String>,
@@ -439,6 +445,12 @@ impl RequestFields {
             }
         };
 
+        let previous = self.previous.as_deref().map(str::parse).transpose();
+        let previous = previous.map_err(|_| "previous must be the member of an earlier join")?;
+        if previous.is_some() && resume.is_none() {
+            return Err("previous needs resume, which may be an empty list".to_owned());
+        }
+
         let requeues_later = self.requeue_later == Some(true);
         Ok(Join {
             group: self.group()?,
@@ -453,6 +465,7 @@ impl RequestFields {
             handle_timeout: handle_timeout_ms.map(Duration::from_millis),
             creates: self.create != Some(false),
             resume,
+            previous,
             max,
         })
     }

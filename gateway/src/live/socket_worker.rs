@@ -16,6 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate::{Group, GroupRecord, LoanReceipt, SettleRecords};
+use quorate_protocol::internal::TIMEOUT_REASON;
 use quorate_protocol::{GroupOrder, HoldMode, MemberWorker, RemoteWorker};
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -39,8 +40,6 @@ const RENEWED_TIME: Duration = LEASE_TIME
 const PREFETCH_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The most jobs whose leases are stored before the worker has slots for them.
 pub(super) const PREFETCH_MAX: usize = 1_000;
-
-const OVERDUE: &str = "the program took longer than group.handle_timeout_ms";
 
 type PendingAnswers = <SettleRecords as IntoFuture>::IntoFuture;
 
@@ -278,7 +277,7 @@ impl SocketWorker {
 
         if !receipts.is_empty() {
             let request = receipts.iter().fold(group.settle(), |request, receipt| {
-                request.nack(*receipt, OVERDUE, None)
+                request.nack(*receipt, TIMEOUT_REASON, None)
             });
             self.failures.push(request.into_future());
         }

@@ -21,8 +21,8 @@ const REQUESTS: [&str; 9] = [
      resume:object? after? background?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
-    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume:array? create? \
-     handle_timeout_ms? requeue_later?",
+    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume:array? previous? \
+     create? handle_timeout_ms? requeue_later?",
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend? extend_except? requeue?",
     "type=ping request_id?",
@@ -37,7 +37,7 @@ const MESSAGES: [&str; 12] = [
     "type=error request_id? error qrt retryable outcome topic? client_id? resume? group? ts",
     "type=info msg=caught_up|topic_deleted|draining topic client_id position? ts",
     "type=info msg=gap topic client_id partition from to reason ts",
-    "type=ack request_id? group? status=ok inherited? warnings? lease_ms? ts",
+    "type=ack request_id? group? status=ok inherited? warnings? lease_ms? member? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \
      derived_id result_id id_seed topic_id receipt tombstone?",
     "type=info msg=gap topic group partition from to reason ts",
