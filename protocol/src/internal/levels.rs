@@ -2,7 +2,7 @@
 //!
 //! Below its level a feature is refused or left out, because a broker of an earlier version may
 //! still have to read what is stored or sent. The number of a released feature never changes.
-//! `CHANGELOG.md` has a summary for users, under "Upgrade" of each release.
+//! `CHANGELOG.md` has a summary for users, under "Upgrade" of each release since 0.9.
 
 // Level 2: version 0.2
 

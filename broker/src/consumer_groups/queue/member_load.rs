@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 
 use quorate_protocol::{Demand, MemberState};
 
-use crate::consumer_groups::queue::resumed_workers::ResumedWorker;
 use crate::consumer_groups::strategy::events::PartitionKey;
 
 /// Maximum bytes of records that one member may hold.
@@ -40,7 +39,6 @@ pub(super) struct MemberLoad {
     /// How many records it is ready to hold, and which kind.
     pub(super) demand: Demand,
     pub(super) state: MemberState,
-    pub(super) resumed: Option<ResumedWorker>,
     pub(super) leased: u64,
     /// Approximate size of the records that it holds.
     bytes: u64,

@@ -33,6 +33,7 @@ use quorate_protocol::{
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
+use crate::consumer_groups::queue::resumed_workers::ResumedWorker;
 use crate::consumer_groups::queue::retry_time::{EndedRetry, RetryTime};
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::{
@@ -57,6 +58,8 @@ pub(super) struct WorkQueue {
     loads: BTreeMap<StreamNumber, MemberLoad>,
     /// The number of each stream's unanswered request for a batch.
     fetches: BTreeMap<StreamNumber, u64>,
+    /// What the workers of connected members hold from their earlier connections.
+    resumed: BTreeMap<StreamNumber, ResumedWorker>,
     /// When the capacity that is withheld for a stream's notice is freed at the latest, in order.
     withheld_until: VecDeque<(Duration, StreamNumber, u64)>,
     /// Sequence number of the last lease.
@@ -87,6 +90,7 @@ impl WorkQueue {
             members: Members::default(),
             loads: BTreeMap::new(),
             fetches: BTreeMap::new(),
+            resumed: BTreeMap::new(),
             withheld_until: VecDeque::new(),
             last_lease: 0,
             retries: RetryTime::new(now),
@@ -296,6 +300,7 @@ impl Strategy for WorkQueue {
         self.count_crashes(now);
         if let Some(Action::End { stream, .. }) = joined.replaced {
             self.loads.remove(&stream);
+            self.resumed.remove(&stream);
         }
         self.actions.extend(joined.replaced);
         self.loads.insert(joined.stream, MemberLoad::default());
@@ -305,6 +310,7 @@ impl Strategy for WorkQueue {
 
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
         self.loads.remove(&stream);
+        self.resumed.remove(&stream);
         self.sessions_at = now;
 
         let member = self.members.id_of(stream);
@@ -440,8 +446,7 @@ impl Strategy for WorkQueue {
             self.changed.insert(key);
         }
 
-        let resumed = self.loads.iter().filter(|(_, load)| load.resumed.is_some());
-        let resumed: Vec<_> = resumed.map(|(stream, _)| *stream).collect();
+        let resumed: Vec<_> = self.resumed.keys().copied().collect();
         for (key, led) in led {
             // The name is known only while a member consumes the topic.
             let name = names.get(&key).cloned();

@@ -41,12 +41,12 @@ impl WorkQueue {
         let Some(member) = self.members.of(stream) else {
             return;
         };
-        let load = self.loads.get_mut(&stream).expect("each stream has a load");
-        load.resumed = Some(ResumedWorker {
+        let worker = ResumedWorker {
             principal: Text::clipped(&member.joining.client),
             members: resumed.members.to_vec(),
             held: resumed.held.iter().copied().collect(),
-        });
+        };
+        self.resumed.insert(stream, worker);
 
         for key in self.partitions.keys().copied().collect::<Vec<_>>() {
             self.end_missed_leases(now, key, &[stream]);
@@ -60,9 +60,7 @@ impl WorkQueue {
         key: PartitionKey,
         streams: &[StreamNumber],
     ) {
-        let workers = streams
-            .iter()
-            .filter_map(|at| self.loads[at].resumed.as_ref());
+        let workers = streams.iter().map(|stream| &self.resumed[stream]);
         let leases = self.partitions[&key].leased_deliveries();
         let missed = leases.filter(|(_, lease)| workers.clone().any(|one| one.has_missed(lease)));
 
