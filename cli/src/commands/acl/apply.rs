@@ -224,7 +224,8 @@ mod tests {
     #[test]
     fn listing_without_rules_is_valid_and_can_be_continued() {
         let listing = crate::commands::acl::rule::rules_as_toml(&[]).unwrap();
-        let continued = format!("{listing}\n[[rule]]\nallow = 'client/a'\nto = ['monitor']");
+        let continued =
+            format!("{listing}\n[[rule]]\nallow = 'client/a'\nto = ['see']\non = ['a']");
 
         assert_eq!(read(&listing).unwrap(), []);
         assert_eq!(read(&continued).unwrap().len(), 1);

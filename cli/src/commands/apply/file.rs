@@ -35,6 +35,9 @@ struct FileTables {
     rule: Option<Vec<Spanned<FileRule>>>,
     #[serde(default)]
     allow_no_rules: bool,
+    /// After `topic = []`, TOML allows no `[[topic]]` table.
+    #[serde(default)]
+    allow_empty: bool,
 }
 
 /// A file whose names and values are valid.
@@ -67,7 +70,7 @@ fn parse(text: &str) -> Result<DefinitionsFile, String> {
         (DefinitionKind::PrincipalQuota, tables.quota),
     ];
     // A failed `cluster export > FILE` leaves such a file, which `--check` must not accept.
-    if rules.is_none() && lists.iter().all(|(_, list)| list.is_none()) {
+    if !tables.allow_empty && rules.is_none() && lists.iter().all(|(_, list)| list.is_none()) {
         return Err("  it is empty; to describe nothing, write `topic = []`".to_owned());
     }
 
@@ -205,7 +208,7 @@ pub(crate) fn text_of(
         // After a table, that line would be one of its settings.
         Some([]) => tables.insert(0, rules_as_toml(&[])?),
         Some(rules) => tables.push(rules_as_toml(rules)?),
-        None if tables.is_empty() => tables.push("topic = []".to_owned()),
+        None if tables.is_empty() => tables.push("allow_empty = true".to_owned()),
         None => {}
     }
     Ok(tables.join("\n\n"))
