@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::{Client, Group, Job, JobQuery, JobState, RecordAddress};
+use quorate::{Client, Group, Job, JobQuery, JobState, Message, RecordAddress};
 use quorate_tests::eventually;
 
 use crate::job_topic::{member, next, position, start};
@@ -90,27 +90,62 @@ async fn backoff_of_a_crash_does_not_begin_again_with_each_owner() {
     const BACKOFF: Duration = Duration::from_secs(3);
     let site = Site::new();
     let (broker, client) = start(&site, 1).await;
-    let named = |client: &Client| {
-        let joining = member(client, "partition").member("nightly");
+    let named = |client: &Client, topics: &[&str]| {
+        let joining = client
+            .group("nightly")
+            .topics(topics.to_vec())
+            .member("one");
         joining.set("group.retry_backoff_ms", &BACKOFF.as_millis().to_string())
     };
     let killed = connect(&site, broker.client_address()).await;
-    let mut group = named(&killed).await.unwrap();
+    let mut group = named(&killed, &["jobs"]).await.unwrap();
     std::mem::forget(next(&mut group).await);
     killed.close(Duration::ZERO).await.unwrap();
+    client.admin().create_topic("busy").await.unwrap();
+    let producer = client.producer("busy").await.unwrap();
 
     let attempt = eventually(
         "a run shorter than the backoff gets the record",
         async || {
-            let mut group = named(&client).await.unwrap();
-            let job = tokio::time::timeout(BACKOFF / 2, next(&mut group)).await;
-            let attempt = job.ok().map(|job| job.attempt());
+            let mut group = named(&client, &["jobs", "busy"]).await.unwrap();
+            let run = async {
+                loop {
+                    // The other partition always has a record that is ready.
+                    for _ in 0..2 {
+                        let sent = producer.send(Message::new("x")).await.unwrap();
+                        sent.await.unwrap();
+                    }
+                    match next(&mut group).await {
+                        job if &*job.topic == "jobs" => break job.attempt(),
+                        other => other.ack(),
+                    }
+                }
+            };
+            let attempt = tokio::time::timeout(BACKOFF / 2, run).await;
             group.leave().await;
-            attempt
+            attempt.ok()
         },
     );
 
     assert_eq!(attempt.await, 2);
+}
+
+#[quorate_tests::test]
+async fn job_that_an_operator_retries_goes_before_its_backlog() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 50).await;
+    let last: RecordAddress = "jobs/0@49".parse().unwrap();
+
+    for order in ["none", "key"] {
+        let joining = member(&client, order).in_flight_max(1);
+        let mut group = joining.await.unwrap();
+        let running = next(&mut group).await;
+
+        client.admin().retry_job(order, &last).await.unwrap();
+        running.ack();
+
+        assert_eq!(next(&mut group).await.offset, last.offset, "{order}");
+    }
 }
 
 #[quorate_tests::test]

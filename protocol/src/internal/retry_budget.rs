@@ -88,12 +88,6 @@ impl RetryBudget {
             (!attempt.has_succeeded).then(|| now.saturating_sub(self.spent_until));
     }
 
-    /// Lets all repeated attempts yield until this time at least.
-    pub fn yield_until(&mut self, until: Duration) {
-        self.spent_until = self.spent_until.max(until);
-        self.reserve_spent_until = self.reserve_spent_until.max(until);
-    }
-
     /// A record is done, whether at its first attempt or not.
     pub const fn note_success(&mut self) {
         self.credit_at_failure = None;

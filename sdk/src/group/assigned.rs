@@ -330,14 +330,6 @@ impl Assigned {
             }
         }
 
-        let is_tried = |owned: &OwnedPartition| owned.next_attempts().0 > 0;
-        if former.is_none()
-            && !suspects.is_empty()
-            && state.partitions.get(&key).is_some_and(is_tried)
-        {
-            state.charge_crash(now, self.options.session_timeout);
-        }
-
         state.add_work(broker);
         drop(state);
         self.signals.wake();

@@ -72,8 +72,6 @@ pub(super) struct AssignedState {
     pub(super) retry_budget: RetryBudget,
     /// When the application has last answered a record.
     pub(super) answered_at: Duration,
-    /// In partition order: before this time, no retry is delivered beyond the budget.
-    pub(super) crash_retry_at: Duration,
     /// In partition order: when the partitions are next searched for a due retry.
     pub(super) retry_search_at: Duration,
     /// Whether each record passes [`Group::store_leases`](crate::Group::store_leases).
@@ -175,7 +173,6 @@ impl AssignedState {
             answers_awaited_until: Duration::ZERO,
             retry_budget: RetryBudget::default(),
             answered_at: Duration::ZERO,
-            crash_retry_at: Duration::ZERO,
             retry_search_at: Duration::ZERO,
             stores_leases: false,
             guard: CrashGuard::default(),

@@ -79,6 +79,9 @@ pub(crate) struct Members {
     /// No stream or session expires before this time. Avoids scanning all members on every event.
     check_at: Option<Duration>,
     crashes: Vec<Crash>,
+    /// Whether no partition was assigned since the last crash, and else when the first one was.
+    has_new_crash: bool,
+    resumed_at: Option<Duration>,
 }
 
 /// The result of a join.
@@ -208,7 +211,17 @@ impl Members {
 
     /// The members that have crashed since the last call.
     pub(crate) fn take_crashes(&mut self) -> Vec<Crash> {
+        self.has_new_crash |= !self.crashes.is_empty();
         std::mem::take(&mut self.crashes)
+    }
+
+    /// Notes that a partition is assigned. Returns how long ago the first one was assigned after
+    /// the last crash.
+    pub(crate) fn note_assignment(&mut self, now: Duration) -> Duration {
+        if std::mem::take(&mut self.has_new_crash) {
+            self.resumed_at = Some(now);
+        }
+        self.resumed_at.map_or(Duration::MAX, |at| now - at)
     }
 
     /// Handles the end of a member's stream. Returns the member if it has left the group: it

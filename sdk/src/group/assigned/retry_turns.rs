@@ -13,8 +13,6 @@ use crate::group::state::AssignedState;
 
 /// A busy member searches its partitions for due retries this often.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
-/// The time in which the first records of a member's other partitions arrive.
-const ARRIVAL_TIME: Duration = Duration::from_millis(250);
 
 impl AssignedState {
     /// Charges an attempt that is still in flight, and has run for this time.
@@ -30,13 +28,6 @@ impl AssignedState {
             time = time.max(took.min(now.saturating_sub(self.answered_at)));
         }
         self.retry_budget.charge(now, attempt, time);
-    }
-
-    /// The member has got a record that has crashed an earlier owner, which has cost a session
-    /// timeout. If that record came first, the other partitions would never get any time.
-    pub(super) fn charge_crash(&mut self, now: Duration, session_timeout: Duration) {
-        self.retry_budget.yield_until(now + session_timeout);
-        self.crash_retry_at = now + ARRIVAL_TIME;
     }
 
     /// The most urgent retry with at most so many attempts.
@@ -83,16 +74,13 @@ impl Assigned {
         // Retries beyond the budget yield only to a record that is ready, or is due meanwhile.
         let spent_until = state.retry_budget.spent_until();
         let wake = match self.choose(state, now, attempts_max, taking) {
-            NextDelivery::Wait(due) if now < spent_until => due,
+            NextDelivery::Wait(due)
+                if now < spent_until && due.is_none_or(|due| due > spent_until) =>
+            {
+                due
+            }
             next => return next,
         };
-        if now < state.crash_retry_at {
-            return NextDelivery::Wait(earliest(wake, Some(state.crash_retry_at)));
-        }
-        if wake.is_some_and(|due| due <= spent_until) {
-            return NextDelivery::Wait(wake);
-        }
-
         match state.next_retry(now, u32::MAX, taking) {
             NextDelivery::Wait(due) => NextDelivery::Wait(earliest(wake, due)),
             next => {

@@ -38,11 +38,10 @@ impl FailureHistory {
         }
     }
 
-    /// Its rank among the due retries; `None` before the first attempt. No budget holds back
-    /// rank 0.
+    /// Its rank among the due retries; `None` for an untried record. No budget holds back rank 0.
     fn rank(self) -> Option<u32> {
         let ranked = if self.is_requested { 0 } else { self.attempts };
-        (self.attempts > 0).then(|| retry_rank(ranked))
+        (self.attempts > 0 || self.is_requested).then(|| retry_rank(ranked))
     }
 }
 
@@ -52,6 +51,8 @@ type DuePlace = (Duration, u64);
 #[derive(Debug, Default)]
 struct RetryState {
     history: FailureHistory,
+    /// Whether it has more than a receipt lease.
+    has_history: bool,
     /// When the backoff or the receipt lease ends.
     due: Option<Duration>,
     place: DuePlace,
@@ -64,7 +65,7 @@ pub(super) struct FailedAttempts {
     waiting: BTreeSet<(Duration, Offset)>,
     /// The records with at least one failed attempt.
     tried: RangeSet,
-    /// Those of them that do not wait, by their ranks and places. A record keeps its place while a
+    /// Those of them, and the requested ones, that do not wait, by their ranks and places. A record keeps its place while a
     /// member holds it, because that may return it.
     due: BTreeMap<u32, BTreeMap<DuePlace, Offset>>,
     last_place: u64,
@@ -80,7 +81,9 @@ impl FailedAttempts {
     /// Sets the failed attempts of a record, which is then due since this time.
     pub(super) fn add(&mut self, offset: Offset, history: FailureHistory, since: Duration) {
         self.forget(offset, offset.next());
-        self.records.entry(offset).or_default().history = history;
+        let record = self.records.entry(offset).or_default();
+        record.history = history;
+        record.has_history = true;
         if history.attempts > 0 {
             self.tried.insert(offset, offset.next());
         }
@@ -125,7 +128,11 @@ impl FailedAttempts {
     pub(super) fn end_wait(&mut self, offset: Offset) -> Option<Duration> {
         let due = self.records.get(&offset)?.due?;
         self.dequeue(offset);
-        self.enqueue(offset, due);
+        if self.records[&offset].has_history {
+            self.enqueue(offset, due);
+        } else {
+            self.records.remove(&offset);
+        }
         Some(due)
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::millis;
+use quorate_protocol::internal::{CRASH_REASON, millis};
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Backoffs, Bounded, Flags, GroupOrder, Message, Offset,
     RangeSet, Term, offset_runs,
@@ -12,7 +12,7 @@ use quorate_protocol::{
 
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
 use crate::consumer_groups::strategy::events::{PartitionKey, StreamNumber};
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{GroupCursor, RetryDelay};
 
 /// Maximum runs in an Assign frame for a client without AssignDetails. Settled records beyond them
 /// are delivered to it again.
@@ -59,10 +59,28 @@ fn details(cursor: &GroupCursor) -> Vec<Bytes> {
 }
 
 /// The records of a cursor that still wait at this Unix time, as Backoffs frames.
-fn backoffs(cursor: &GroupCursor, wall: Duration) -> Vec<Bytes> {
+///
+/// An owner that began with a record which crashes it would never handle its other partitions. So
+/// after a crash, all such records wait for their delay once more, but at most for a `session`. That
+/// wait began `since_crash` ago, with the first assignment. If it began again with each one, a
+/// program that runs only briefly would never get them.
+fn backoffs(
+    cursor: &GroupCursor,
+    wall: Duration,
+    session: Duration,
+    since_crash: Duration,
+) -> Vec<Bytes> {
+    let left = |offset, delay: RetryDelay| match cursor.park_reason(offset) {
+        Some(last) if last.reason == CRASH_REASON => {
+            let again = Duration::from_millis(delay.delay_ms).min(session);
+            delay.left(wall).max(again.saturating_sub(since_crash))
+        }
+        _ => delay.left(wall),
+    };
+
     let waiting: Vec<_> = cursor
         .failed()
-        .map(|(offset, failure)| (offset, millis(failure.delay.left(wall))))
+        .map(|(offset, failure)| (offset, millis(left(offset, failure.delay))))
         .filter(|(_, left_ms)| *left_ms > 0)
         .collect();
     let frames = waiting.chunks(DETAILS_FAILED_MAX).map(|part| {
@@ -100,8 +118,11 @@ impl Dispatcher {
     }
 
     pub(super) fn assign(&mut self, stream: StreamNumber, assignment: u32, key: PartitionKey) {
+        let now = self.now();
+        let since_crash = self.strategy.members_mut().note_assignment(now);
+
         for frame in self
-            .assign_frames(stream, assignment, key)
+            .assign_frames(stream, assignment, key, since_crash)
             .unwrap_or_default()
         {
             self.send_frame(stream, frame);
@@ -114,6 +135,7 @@ impl Dispatcher {
         stream: StreamNumber,
         assignment: u32,
         key: PartitionKey,
+        since_crash: Duration,
     ) -> Option<Vec<Bytes>> {
         let term = Term::new(self.strategy.term(key)?);
         let joining = &self.strategy.members().of(stream)?.joining;
@@ -136,7 +158,7 @@ impl Dispatcher {
                 frames = details(cursor);
                 if joining.delivers_early {
                     let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
-                    frames.extend(backoffs(cursor, wall));
+                    frames.extend(backoffs(cursor, wall, joining.session, since_crash));
                 }
                 let open = RangeSet::from_iter([(assign.next, Offset::new(u64::MAX))]);
                 let suspects = self

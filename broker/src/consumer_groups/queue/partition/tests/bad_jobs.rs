@@ -209,6 +209,18 @@ fn only_the_stored_leases_of_a_lost_gateway_wait() {
 }
 
 #[test]
+fn record_whose_lease_has_ended_without_an_attempt_is_not_retrying() {
+    let mut partition = with_gateway(&mut log(), 1);
+    store_lease(&mut partition, FIRST, false, false);
+    partition.forget(MEMBER, START);
+
+    partition.end_waits(&limited(0), HOLD, START);
+
+    let job = partition.job(FIRST, START).unwrap();
+    assert_eq!(job.state, quorate_protocol::JobState::WAITING);
+}
+
+#[test]
 fn late_claim_of_a_gateway_ends_no_lease_of_another() {
     let mut log = log();
     let mut partition = with_gateway(&mut log, 3);

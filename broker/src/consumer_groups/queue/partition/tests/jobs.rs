@@ -154,5 +154,6 @@ fn reopened_record_keeps_the_keys_of_earlier_ones() {
     write(&mut partition, &mut log);
     assert_eq!(partition.take_key_read(START), Some(FIRST));
     partition.keys_read(START, FIRST, &keys());
-    assert_eq!(lease(&mut partition, 3).0, [0, 1, 2]);
+    assert_eq!(lease(&mut partition, 3).0, [2]);
+    assert_eq!(lease(&mut partition, 3).0, [0, 1]);
 }
