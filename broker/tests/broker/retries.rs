@@ -1,6 +1,6 @@
 //! Waiting is not failing, and an action on failed jobs loses no success.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::{Client, Group, Job, JobQuery, JobState, Message, RecordAddress};
 use quorate_tests::eventually;
@@ -64,7 +64,6 @@ async fn delays_count_as_attempts_but_not_as_failures() {
 async fn due_retry_waits_for_its_turn_once_retries_have_had_half_of_the_time() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-    let began = Instant::now();
     let fail_after = async |work: Duration| {
         let mut group = member(&client, "none").await.unwrap();
         let job = next(&mut group).await;
@@ -78,8 +77,10 @@ async fn due_retry_waits_for_its_turn_once_retries_have_had_half_of_the_time() {
 
     assert!(!fail_after(Duration::ZERO).await.waits_for_turn);
 
+    let mut work = DELAY;
     eventually("the budget is spent", async || {
-        let job = fail_after(2 * began.elapsed()).await;
+        work *= 3;
+        let job = fail_after(work).await;
         job.waits_for_turn.then_some(())
     })
     .await;

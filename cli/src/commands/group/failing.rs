@@ -36,7 +36,7 @@ fn history(job: &Job) -> String {
     let counts: Vec<_> = counts
         .into_iter()
         .filter(|(count, _)| *count > 0)
-        .map(|(count, what)| encoding::counted(count, what).to_string())
+        .map(|(count, what)| encoding::counted(count, what))
         .collect();
 
     let counts = counts.join(" and ");
