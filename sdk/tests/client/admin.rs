@@ -174,18 +174,20 @@ async fn producer_names_say_that_a_broker_is_too_old() {
     }
 }
 
-/// The link of [`narrow_client`] carries this in 4 s, which is twice the client's request timeout.
 const LARGE_ANSWER_BYTES: usize = 20_000;
 /// Of the note of a rule, or the name of a topic.
 const TEXT_BYTES: usize = 125;
+/// The rules are added in so many requests.
+const PARTS: usize = 5;
 
-async fn narrow_client(files: &BrokerFiles, link: &Nat) -> Client {
+/// Its link carries `answer_bytes` in 4 s, which is twice its request timeout.
+async fn narrow_client(files: &BrokerFiles, link: &Nat, answer_bytes: usize) -> Client {
     const MTU: usize = 1_500;
     link.filter_answers(|datagram| Vec::from_iter((datagram.len() <= MTU).then_some(datagram)));
     let builder = files.builder(link.address());
     let client = builder.request_timeout(Duration::from_secs(2)).await;
 
-    link.limit_answers(5_000);
+    link.limit_answers(u32::try_from(answer_bytes / 4).unwrap());
     client.unwrap()
 }
 
@@ -193,18 +195,22 @@ async fn narrow_client(files: &BrokerFiles, link: &Nat) -> Client {
 async fn large_answer_on_its_own_stream_outlasts_the_request_timeout() {
     let files = BrokerFiles::new();
     let (setup, near) = broker_and_client(files.clone()).await;
-    let mut change = near.admin().change_access();
-    for number in 0..LARGE_ANSWER_BYTES / TEXT_BYTES {
-        let rule = change.allow(&format!("client/service-{number}"), "publish", "orders");
-        change = rule.note(&"x".repeat(TEXT_BYTES));
+    // When the link becomes narrow, QUIC repeats packets that are only late. The answer is so large
+    // that those take a small part of the time, because they are silence for its stream.
+    for part in 0..PARTS {
+        let mut change = near.admin().change_access();
+        for number in 0..LARGE_ANSWER_BYTES / TEXT_BYTES {
+            let rule = change.allow(&format!("client/s{part}-{number}"), "publish", "orders");
+            change = rule.note(&"x".repeat(TEXT_BYTES));
+        }
+        change.await.unwrap();
     }
-    change.await.unwrap();
     let link = Nat::start(setup.broker.client_address()).await;
-    let far = narrow_client(&files, &link).await;
+    let far = narrow_client(&files, &link, PARTS * LARGE_ANSWER_BYTES).await;
 
     let listed = far.admin().access_rules().await.unwrap();
 
-    assert!(listed.rules.len() >= LARGE_ANSWER_BYTES / TEXT_BYTES);
+    assert!(listed.rules.len() >= PARTS * LARGE_ANSWER_BYTES / TEXT_BYTES);
 }
 
 #[quorate_tests::test]
@@ -220,7 +226,7 @@ async fn large_answer_on_the_control_stream_outlasts_the_request_timeout() {
     }
     group.await.unwrap();
     let link = Nat::start(setup.broker.client_address()).await;
-    let far = narrow_client(&files, &link).await;
+    let far = narrow_client(&files, &link, LARGE_ANSWER_BYTES).await;
 
     let described = far.admin().group("billing").await.unwrap();
 
