@@ -60,7 +60,7 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
             Failure::identity(message).with_help(IDENTITY_HELP)
         }
         StartError::Socket { listener, .. } => Failure::local(message)
-            .with_help(format!("see that this host has the address and no other program uses it, or set another {listener}")),
+            .with_help(format!("stop the program that uses this address, bring the address up if it is missing, or set another {listener}")),
         error if error.is_in_use() => Failure::local(message).with_help(
             "the broker is probably running already: see `quorate cluster status`; a second broker needs another node.data_dir",
         ),

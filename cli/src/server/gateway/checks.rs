@@ -124,7 +124,7 @@ fn check_address(gateway: SocketAddr, own: &[SocketAddr]) -> Result<(), Failure>
 /// No usage error, after which a service stays off: an address may come up, or become free, later.
 pub(super) fn cannot_listen(address: SocketAddr, error: &io::Error) -> Failure {
     Failure::local(format!("the gateway cannot listen on {address}: {error}"))
-        .with_help("see that this host has the address and no other program uses it, or set another gateway.listen")
+        .with_help("stop the program that uses this address, bring the address up if it is missing, or set another gateway.listen")
 }
 
 /// Checks that callers accept the gateway's certificate, and that the owner of the data directory
