@@ -66,13 +66,21 @@ impl HttpVisit {
         let request = https::request(line, &format!("{JSON}{headers}"), body);
         let response = self.connection.send(request).await.map_err(broken)?;
 
-        let obstacle = match response.status().as_u16() {
-            100..=399 => return Ok(response),
-            401 => Obstacle::Refused,
-            403 => Obstacle::Denied,
-            _ => Obstacle::Undecided,
-        };
-        Err(obstacle(https::text(response).await.map_err(broken)?))
+        // A refusal that may pass is a 503 at `ingest`, and the only event of a stream that ends.
+        let has_ended =
+            headers.contains(EVENTS) && response.headers().contains_key("content-length");
+        let status = response.status().as_u16();
+        if status < 400 && !has_ended {
+            return Ok(response);
+        }
+
+        let text = https::text(response).await.map_err(broken)?;
+        Err(match status {
+            401 => Obstacle::Refused(text),
+            200 | 503 if text.contains("this JWT is refused") => Obstacle::Refused(text),
+            403 => Obstacle::Denied(text),
+            _ => Obstacle::Undecided(text),
+        })
     }
 
     /// Returns the body of a successful response.
