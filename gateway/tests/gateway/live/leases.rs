@@ -279,9 +279,13 @@ async fn leases_that_a_resumed_worker_does_not_hold_end_at_once() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
     create_queue(&mut admin, "socket", 3).await;
-    let join_with = async |max: usize, resume: &[&Value], previous: &Value| {
+    let join_with = async |max: usize, resume: &[&Value], previous: Option<Value>| {
         let mut socket = Socket::admin(&server).await;
-        let join = json!({"type":"join","group":"socket","topics":["socket"],"max":max,"resume":resume,"previous":previous});
+        let mut join =
+            json!({"type":"join","group":"socket","topics":["socket"],"max":max,"resume":resume});
+        if let Some(member) = previous {
+            join["previous"] = member;
+        }
         let joined = socket.answer(join).await;
         assert_eq!(joined["type"], "ack", "{joined}");
         (socket, joined["member"].clone())
@@ -291,16 +295,16 @@ async fn leases_that_a_resumed_worker_does_not_hold_end_at_once() {
     // The earlier connections stay open, so none of their leases would ever expire.
     let mut other = join(&server, &[]).await;
     let of_other = other.next().await;
-    let (mut first, _) = join_with(2, &[], &Value::Null).await;
+    let (mut first, _) = join_with(2, &[], None).await;
     let held = first.next().await;
     let missed = delivery(first.next().await);
 
-    let (mut second, member) = join_with(3, &[&held["receipt"]], &Value::Null).await;
+    let (mut second, member) = join_with(3, &[&held["receipt"]], None).await;
     assert_eq!(delivery(second.next().await), missed);
     let ack = json!({"type":"settle","ack":[held["receipt"]]});
     assert_eq!(second.answer(ack).await["type"], "ack");
 
-    let (mut third, _) = join_with(3, &[], &member).await;
+    let (mut third, _) = join_with(3, &[], Some(member)).await;
     assert_eq!(delivery(third.next().await), missed);
     let ack = json!({"type":"settle","ack":[of_other["receipt"]]});
     assert_eq!(other.answer(ack).await["type"], "ack");
