@@ -81,8 +81,8 @@ pub struct MemberWorker {
 pub struct WorkerResumed {
     /// The members of those connections, or ids of their deliveries.
     pub members: Bounded<MemberId, 64>,
-    /// The numbers of all deliveries that the worker holds.
-    pub held: Bounded<u64, 4_096>,
+    /// All their deliveries that the worker holds: the index in `members`, and the number.
+    pub held: Bounded<(u8, u64), 4_096>,
 }
 
 /// How the member of a work queue handles its records. It comes before the demand that it applies

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     Bounded, ErrorCode, InitProducer, ListGroupMembers, MemberId, MemberWorker, MessageId,
-    ProducerEpoch, Text, TopicPatterns, WorkerResumed, delivery_id, delivery_number, rpc,
+    ProducerEpoch, Text, TopicPatterns, WorkerResumed, delivery_id, delivery_number,
+    is_delivery_of, rpc,
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -152,18 +153,23 @@ impl JoinGroup {
     /// member `previous`. The other leases of those connections end.
     #[doc(hidden)]
     pub fn resumes(mut self, previous: Option<MemberId>, held: &[LoanReceipt]) -> Self {
-        let issuers = held.iter().map(|receipt| delivery_id(receipt.id, 0));
-        let members: BTreeSet<_> = issuers.chain(previous).collect();
-        let numbers = held.iter().map(|receipt| delivery_number(receipt.id));
+        let ids = held.iter().map(|receipt| receipt.id).chain(previous);
+        let members: BTreeSet<_> = ids.map(|id| delivery_id(id, 0)).collect();
+        let members: Bounded<_, 64> = Bounded::clipped(members);
+
+        // Each member numbers its deliveries from the same start.
+        let deliveries = (0..).zip(members.iter()).flat_map(|(index, member)| {
+            let own = held
+                .iter()
+                .filter(|receipt| is_delivery_of(receipt.id, *member));
+            own.map(move |receipt| (index, delivery_number(receipt.id)))
+        });
 
         // A part of the list would end the leases of running jobs.
-        let held = Bounded::new(numbers.collect()).ok();
+        let held = Bounded::new(deliveries.collect()).ok();
         self.resumed = held
             .filter(|_| !members.is_empty())
-            .map(|held| WorkerResumed {
-                members: Bounded::clipped(members),
-                held,
-            });
+            .map(|held| WorkerResumed { members, held });
         self
     }
 

@@ -18,20 +18,21 @@ use crate::partition::cursors::StoredDelivery;
 pub(super) struct ResumedWorker {
     principal: Text<256>,
     members: Vec<MemberId>,
-    held: BTreeSet<u64>,
+    held: BTreeSet<(u8, u64)>,
 }
 
 impl ResumedWorker {
     fn has_missed(&self, delivery: &StoredDelivery) -> bool {
         let terms = &delivery.terms;
-        let is_earlier = |id: &MemberId| is_delivery_of(*id, terms.member);
+        let member = (0..)
+            .zip(&self.members)
+            .find(|(_, id)| is_delivery_of(**id, terms.member));
         let principal = terms.worker.as_ref().map(|(principal, _)| principal);
 
         // The callers of `take` share a member, and the ids of members are no secret.
         !terms.is_timed
             && principal == Some(&self.principal)
-            && self.members.iter().any(is_earlier)
-            && !self.held.contains(&delivery.number)
+            && member.is_some_and(|(index, _)| !self.held.contains(&(index, delivery.number)))
     }
 }
 

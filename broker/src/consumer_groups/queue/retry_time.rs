@@ -222,6 +222,17 @@ mod tests {
     }
 
     #[test]
+    fn short_failure_hides_no_long_one() {
+        let mut time = RetryTime::new(Duration::ZERO);
+        let short = failure(TIMEOUT - Duration::from_millis(1));
+
+        time.charge(TIMEOUT, &[short], held(1, 1));
+        time.charge(TIMEOUT, &[failure(Duration::ZERO)], held(1, 1));
+
+        assert_eq!(charged(&time), TIMEOUT);
+    }
+
+    #[test]
     fn leaders_with_retries_divide_the_budget() {
         let mut time = RetryTime::new(Duration::ZERO);
         time.leaders = 3;

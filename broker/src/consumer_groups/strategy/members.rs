@@ -79,8 +79,9 @@ pub(crate) struct Members {
     /// No stream or session expires before this time. Avoids scanning all members on every event.
     check_at: Option<Duration>,
     crashes: Vec<Crash>,
-    /// Whether no partition was assigned since the last crash, and else when the first one was.
+    /// Whether no partition was assigned since the last crash.
     has_new_crash: bool,
+    /// When a partition was first assigned after a crash.
     resumed_at: Option<Duration>,
 }
 

@@ -299,10 +299,14 @@ async fn leases_that_a_resumed_worker_does_not_hold_end_at_once() {
     let held = first.next().await;
     let missed = delivery(first.next().await);
 
-    let (mut second, _) = join_with(3, &[&held["receipt"]], None).await;
+    let (mut second, member) = join_with(2, &[&held["receipt"]], None).await;
     assert_eq!(delivery(second.next().await), missed);
+
+    // The receipt names only the first connection, and has the number of the second one's job.
+    let (mut third, _) = join_with(2, &[&held["receipt"]], Some(member)).await;
+    assert_eq!(delivery(third.next().await), missed);
     let ack = json!({"type":"settle","ack":[held["receipt"]]});
-    assert_eq!(second.answer(ack).await["type"], "ack");
+    assert_eq!(third.answer(ack).await["type"], "ack");
     let ack = json!({"type":"settle","ack":[of_other["receipt"]]});
     assert_eq!(other.answer(ack).await["type"], "ack");
 }

@@ -90,3 +90,25 @@ impl AssignedState {
         !answered.is_empty() && all.any(|owned| !answered.contains(&owned.broker))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::{BrokerId, TopicPatterns};
+
+    use super::*;
+
+    #[test]
+    fn waits_take_a_twentieth_of_the_time_at_most() {
+        let mut state = AssignedState::new(TopicPatterns::default());
+        for broker in [1, 2].map(BrokerId::new) {
+            state.brokers.entry(broker).or_default().rtt = Duration::from_millis(45);
+        }
+
+        let waiting = (1_000..11_000).map(Duration::from_millis).filter(|now| {
+            state.await_answers(*now);
+            *now < state.answers_awaited_until
+        });
+
+        assert_eq!(waiting.count(), 500);
+    }
+}
