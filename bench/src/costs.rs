@@ -6,7 +6,6 @@ use crate::schema::Spread;
 
 /// What the brokers did during the measured time. A figure that could not be read is `None`.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Costs {
     /// Flushes per second of all brokers together.
     pub flushes_per_s: Option<f64>,
@@ -30,7 +29,6 @@ pub struct Costs {
 
 /// The CPU time of one thread of a broker.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct ThreadUsage {
     /// The name of the broker.
     pub process: String,

@@ -4,7 +4,6 @@ use thiserror::Error;
 
 /// Why a benchmark failed.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum BenchError {
     /// A parameter is out of range, or conflicts with another one.
     #[error("{name}: {problem}")]

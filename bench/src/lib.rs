@@ -51,7 +51,4 @@ pub use schema::{
 };
 pub use skeleton::{Skeleton, run_skeleton_process};
 pub use workers::{WorkerProgram, run_worker};
-pub use workload::{
-    RunEnvironment, RunProgress, SpoolRates, measure_spool, run, run_with_ids, run_with_neighbor,
-    run_with_options,
-};
+pub use workload::{RunEnvironment, RunProgress, SpoolRates, measure_spool, run};

@@ -7,7 +7,6 @@ use crate::params::{Mode, Params};
 use crate::payload::{JSON_BYTES_MIN, PayloadKind};
 
 /// Further parameters of a run. A report has them among its `params`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoadOptions {

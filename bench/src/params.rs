@@ -11,7 +11,6 @@ use crate::payload::STAMP_BYTES;
 /// The workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Mode {
     /// Publish messages and wait for their receipts.
     Pub,
@@ -61,7 +60,7 @@ impl Mode {
         matches!(self, Self::Keys | Self::Members | Self::Recovery) || self.needs_neighbor()
     }
 
-    /// Whether the workload needs a second identity: see [`crate::run_with_neighbor`].
+    /// Whether the workload needs a second identity: see [`crate::run`].
     #[must_use]
     pub const fn needs_neighbor(self) -> bool {
         matches!(self, Self::Fairness | Self::Quota)

@@ -54,9 +54,7 @@ impl Rival {
 }
 
 /// The servers of rivals, of which this build has none.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct RivalServers;
 
 impl RivalServers {

@@ -285,7 +285,6 @@ pub struct Lookups {
 
 /// What message ids cost, with `--ids`.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct IdCosts {
     /// The ids in the window at the end.
     pub ids: u64,

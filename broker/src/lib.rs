@@ -6,7 +6,6 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod alarms;
 pub mod audit;
 pub mod auth;
@@ -23,22 +22,18 @@ pub mod partition;
 pub mod peers;
 mod platform;
 pub mod quotas;
-#[doc(hidden)]
 pub mod replication;
 pub mod salvage;
 pub mod session;
 pub mod transport;
 
-#[doc(hidden)]
 pub use crate::certificates::gateway::check_gateway_certificate;
 pub use crate::certificates::renewal::{
     RenewalError, host_without_certificate, prepare_certificate,
 };
-pub use crate::environment::{Environment, Sockets};
+pub use crate::environment::Environment;
 pub use crate::lifecycle::broker::Broker;
-pub use crate::lifecycle::checks::{
-    TlsWarning, check_certificates, check_data_dir, check_listeners, check_tls,
-};
+pub use crate::lifecycle::checks::{TlsWarning, check_data_dir, check_listeners, check_tls};
 pub use crate::lifecycle::data_dir::{InitMode, format};
 pub use crate::lifecycle::error::StartError;
 pub use crate::lifecycle::membership_file::{knows_peers, membership_file};

@@ -21,7 +21,6 @@ use crate::{files, inspect, template};
 
 /// Why the CAs in a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoadError {
     /// A CA certificate does not exist.
     #[error("{} does not exist; create it with `quorate cert init`", .0.display())]
@@ -58,7 +57,6 @@ pub enum LoadError {
 
 /// Why a certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum IssueError {
     /// A name is not valid in an identity.
     #[error(transparent)]
@@ -126,7 +124,6 @@ pub enum IssueError {
     },
     /// The CA has expired, or is not valid yet.
     #[error("the {authority} in {} is not valid at this time: check the clock of this machine, or create new CAs", .path.display())]
-    #[non_exhaustive]
     AuthorityNotValid {
         /// `peer CA` or `client CA`.
         authority: &'static str,
@@ -171,7 +168,6 @@ pub struct IssueRequest {
 
 /// An issued certificate and its files.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Issued {
     /// `spiffe://CLUSTER/ROLE/NAME`.
     pub identity: String,

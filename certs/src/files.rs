@@ -11,7 +11,6 @@ use rustls_pki_types::PrivateKeyDer;
 
 /// Why new files cannot be written.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum WriteError {
     /// These files exist; no file was changed.
     #[error("{} exists already and was not changed; move it away or choose another directory", list(.0))]
@@ -28,7 +27,6 @@ pub enum WriteError {
 
 /// Why a private key file cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum KeyFileError {
     /// The file does not exist.
     #[error("the private key {} does not exist", .0.display())]

@@ -71,7 +71,6 @@ impl FromStr for Role {
 
 /// Why a name is not valid in an identity.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NameError {
     /// The role is not one of the four.
     #[error("unknown role `{0}`; the roles are broker, client, admin and gateway")]

@@ -19,7 +19,6 @@ const FIRST_ADMIN: &str = "admin";
 
 /// Why the certificates of a cluster cannot be created. No file was written.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InitError {
     /// A certificate cannot be created or written.
     #[error(transparent)]
@@ -55,7 +54,6 @@ pub struct InitRequest {
 
 /// The files of a new cluster.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Initialised {
     /// The cluster's name.
     pub cluster: String,
@@ -114,7 +112,6 @@ pub fn init(request: &InitRequest) -> Result<Initialised, InitError> {
 
 /// The cluster for which [`init`] has finished in this directory. `None` if a file is missing or
 /// damaged, as after an interrupted run.
-#[doc(hidden)]
 #[must_use]
 pub fn initialised_cluster(dir: &Path) -> Option<String> {
     let authority = Authority::load(dir).ok()?;

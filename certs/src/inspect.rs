@@ -20,7 +20,6 @@ use crate::template::{DEVELOPMENT_UNIT, Host, Validity, backdated_by};
 
 /// Why a certificate or key cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InspectError {
     /// An I/O error occurred.
     #[error("cannot read {}: {source}", .path.display())]
@@ -48,7 +47,6 @@ pub enum InspectError {
 
 /// The content of a certificate.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CertificateReport {
     /// The identity; `None` if the certificate has no URI, several URIs, or one that is not an
     /// identity.
@@ -66,7 +64,6 @@ pub struct CertificateReport {
     /// Lower-case hexadecimal.
     pub serial: String,
     /// When it was issued, as revocations count it.
-    #[doc(hidden)]
     pub issued: SystemTime,
     /// Start of validity.
     pub not_before: SystemTime,
@@ -111,7 +108,6 @@ pub fn inspect(path: &Path) -> Result<CertificateReport, InspectError> {
 ///
 /// # Errors
 /// As for [`inspect`].
-#[doc(hidden)]
 pub fn inspect_all(path: &Path) -> Result<Vec<CertificateReport>, InspectError> {
     let text = quorate_pem::read_file(path).map_err(|source| InspectError::Io {
         path: path.to_owned(),
@@ -132,7 +128,6 @@ pub fn inspect_all(path: &Path) -> Result<Vec<CertificateReport>, InspectError> 
 ///
 /// # Errors
 /// As for [`inspect`].
-#[doc(hidden)]
 pub fn inspect_authority(path: &Path) -> Result<CertificateReport, InspectError> {
     let first = inspect(path)?;
     let text = quorate_pem::read_file(path).map_err(|source| InspectError::Io {
@@ -147,7 +142,6 @@ pub fn inspect_authority(path: &Path) -> Result<CertificateReport, InspectError>
 }
 
 /// Reads the first certificate of a PEM text, if it has a valid one.
-#[doc(hidden)]
 #[must_use]
 pub fn inspect_text(pem: &str) -> Option<CertificateReport> {
     let der = quorate_pem::certificate(pem.as_bytes()).ok()?;

@@ -21,15 +21,12 @@ pub use authority::{Authority, IssueError, IssueRequest, Issued, LoadError};
 pub use authority_files::AuthorityFiles;
 pub use files::{KeyFileError, WriteError, check_key_file};
 pub use identity::{Identity, NameError, Role};
-#[doc(hidden)]
-pub use init::initialised_cluster;
-pub use init::{BrokerRequest, InitError, InitRequest, Initialised, init};
-pub use inspect::{CertificateReport, InspectError, inspect, inspect_text, key_matches};
-#[doc(hidden)]
-pub use inspect::{inspect_all, inspect_authority};
+pub use init::{BrokerRequest, InitError, InitRequest, Initialised, init, initialised_cluster};
+pub use inspect::{
+    CertificateReport, InspectError, inspect, inspect_all, inspect_authority, inspect_text,
+    key_matches,
+};
 pub use renew::Renewed;
 pub use request::{SigningRequest, key_number};
-#[doc(hidden)]
-pub use template::ca_warning;
-pub use template::{CA_LIFETIME, backdated_by, is_host};
+pub use template::{CA_LIFETIME, backdated_by, ca_warning, is_host};
 pub use token::{ClientFiles, JoinToken, TokenError};

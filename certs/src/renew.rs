@@ -21,7 +21,6 @@ use crate::{files, inspect, template};
 
 /// A renewed certificate.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Renewed {
     /// The certificate (PEM).
     pub certificate: String,
@@ -199,7 +198,6 @@ impl Authority {
     ///
     /// # Errors
     /// The file cannot be read or replaced.
-    #[doc(hidden)]
     pub fn update_ca_file(&self, file: &Path) -> io::Result<bool> {
         let text = match quorate_pem::read_file(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),

@@ -62,7 +62,6 @@ impl Authority {
     ///
     /// # Errors
     /// The longest lifetime that is possible then.
-    #[doc(hidden)]
     pub fn check_lifetime(
         &self,
         role: Role,

@@ -21,7 +21,6 @@ const LINE: usize = 64;
 
 /// Why a string is not a join token. Never contains any of the string, because it is secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TokenError {
     /// The prefix is wrong.
     #[error("this is not a join token: it must begin with QRT1.")]

@@ -10,9 +10,7 @@ use quorate_protocol::{Offset, TopicId, TopicPatterns, is_pattern, matches_patte
 use crate::point::{Point, TopicPoint, TopicQuotaPoint};
 
 /// What a cluster had when a round began.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Census {
     /// The feature level of the cluster.
     pub feature_level: u16,
@@ -37,9 +35,7 @@ struct CountedTopic {
 }
 
 /// What a copy lacks after a round. Its exit status, its lag and what may expire follow from this.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Completeness {
     /// When the round began, by the clock of the cluster.
     pub time_us: u64,

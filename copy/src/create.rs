@@ -88,7 +88,6 @@ impl BackupJob {
     ///
     /// # Errors
     /// As for [`Self::open`] and [`Self::prune`].
-    #[doc(hidden)]
     pub async fn prune_unopened(
         source: &SourceCluster,
         store: Store,
@@ -102,7 +101,6 @@ impl BackupJob {
 
     /// Lets the next round copy these topics from their log starts, so that its point needs none of
     /// their earlier files.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_anew(mut self, topics: Option<TopicPatterns>) -> Self {
         self.anew = topics;
@@ -110,7 +108,6 @@ impl BackupJob {
     }
 
     /// Whether the backup has no point yet.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_new(&self) -> bool {
         self.writer.next_number() == 1
@@ -118,7 +115,6 @@ impl BackupJob {
 
     /// Copies each compacted topic anew after this time, so that the values of deleted keys can
     /// expire.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_keep(mut self, keep: Option<Duration>) -> Self {
         self.keep = keep;
@@ -141,14 +137,12 @@ impl BackupJob {
     }
 
     /// The result of the last finished round, and the notes of its point.
-    #[doc(hidden)]
     #[must_use]
     pub const fn last_round(&self) -> (&Completeness, &Notes) {
         (&self.result, &self.notes)
     }
 
     /// Whether the cluster was fenced when the last round began.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_fenced(&self) -> bool {
         self.is_fenced
@@ -159,7 +153,6 @@ impl BackupJob {
     /// # Errors
     /// As for [`BackupWriter::merge`]; or [`Error::Damaged`] if the newest point needs a damaged
     /// file, which the next round replaces.
-    #[doc(hidden)]
     pub async fn merge(&mut self) -> Result<()> {
         if self.feature_level < MERGED_BACKUP_LEVEL {
             return Ok(());
@@ -186,7 +179,6 @@ impl BackupJob {
     ///
     /// # Errors
     /// As for [`BackupWriter::expire`].
-    #[doc(hidden)]
     pub async fn prune(&mut self, keep: Duration) -> Result<Expiry> {
         let previous = self.writer.previous();
         let host_us = previous.map_or(0, |point| self.writer.previous_notes().host_us(point));
@@ -277,7 +269,7 @@ impl BackupJob {
             self.writer.mark_checked();
             return Ok(None);
         }
-        let point = self.writer.commit_with(point, self.notes.clone()).await?;
+        let point = self.writer.commit(point, self.notes.clone()).await?;
         Ok(Some(point.clone()))
     }
 

@@ -7,7 +7,6 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A failure, with its cause.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A request to a cluster has failed.
     #[error(transparent)]
@@ -43,7 +42,6 @@ pub enum Error {
 
 /// `text` with `options` in each command that it suggests for a cluster. Without them, the command
 /// would change the cluster of the selected context.
-#[doc(hidden)]
 #[must_use]
 pub fn with_cluster_options(text: &str, options: &str) -> String {
     let is_for_cluster = |part: &str| {

@@ -9,7 +9,6 @@ mod backup;
 pub mod clock;
 mod completeness;
 mod create;
-#[doc(hidden)]
 pub mod definitions;
 mod destination;
 mod error;
@@ -28,9 +27,7 @@ pub use backup::{Backup, BackupWriter, Expiry, TopicWriter, Verification};
 pub use completeness::{Census, Completeness};
 pub use create::BackupJob;
 pub use destination::{TargetCluster, TargetTopic};
-#[doc(hidden)]
-pub use error::with_cluster_options;
-pub use error::{Error, Result};
+pub use error::{Error, Result, with_cluster_options};
 #[cfg(all(feature = "age", any(test, fuzzing)))]
 #[doc(hidden)]
 pub use format::fuzzing::backup as fuzz_backup;
@@ -42,6 +39,4 @@ pub use point::{
 pub use progress::{CopyProgress, Counters};
 pub use restore::{PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};
 pub use source::{Sink, SourceCluster, TopicRead, keep_earlier_positions};
-#[doc(hidden)]
-pub use store::{AgeIdentity, AgeRecipient, S3Credentials};
-pub use store::{S3Options, Store};
+pub use store::{AgeIdentity, AgeRecipient, S3Credentials, S3Options, Store};

@@ -35,10 +35,8 @@ pub struct Point {
 }
 
 /// What is stored with a point beside the fields of [`Point`]. Version 0.3 ignores it.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Notes {
     /// What the round lacked, other than the partitions that [`Point::lacks`] names: hidden topics,
     /// and names without a topic.
@@ -241,9 +239,7 @@ pub struct QuotaPoint {
 }
 
 /// A quota on what topics store.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicQuotaPoint {
     /// The topics.
     pub pattern: String,

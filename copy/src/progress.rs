@@ -13,7 +13,6 @@ pub struct CopyProgress(Arc<Mutex<Counters>>);
 
 /// The counters of a copy at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Counters {
     /// The work of the current round or run: offsets when a cluster is read, otherwise bytes.
     pub total: u64,

@@ -3,9 +3,7 @@
 use std::ffi::c_char;
 
 use quorate::Start;
-use quorate_json::{
-    AlteredView, DeletedRecordsView, TopicDetailsView, TopicsView, ZonedClusterView,
-};
+use quorate_json::{AlteredView, ClusterView, DeletedRecordsView, TopicDetailsView, TopicsView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::{AdminCall, NamedArguments};
@@ -248,7 +246,7 @@ pub unsafe extern "C" fn quorate_cluster_status(
             let request = async move {
                 let status = admin.cluster_status().await?;
                 let partitions = admin.cluster_partitions().await?;
-                Ok(ZonedClusterView::new(&status, &partitions))
+                Ok(ClusterView::new(&status, &partitions))
             };
             call.run(request, move |report| write_json(out, &report))
         })

@@ -138,7 +138,6 @@ impl Caller {
     }
 
     /// The same caller with the name and the issuer in its certificate or token, for the audit log.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_origin(self, name: &str, issuer: &str) -> Self {
         let origin = Some(Arc::new([name.to_owned(), issuer.to_owned()]));
@@ -146,7 +145,6 @@ impl Caller {
     }
 
     /// The name and the issuer of [`with_origin`](Self::with_origin).
-    #[doc(hidden)]
     #[must_use]
     pub fn origin(&self) -> Option<&[String; 2]> {
         self.origin.as_deref()
@@ -244,9 +242,7 @@ impl Caller {
 }
 
 /// Which JSON Web Tokens a gateway accepts.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct JwtSettings {
     pub(crate) issuer: String,
     pub(crate) audience: String,
@@ -266,9 +262,7 @@ impl JwtSettings {
 }
 
 /// The content of a verified JSON Web Token.
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct JwtClaims {
     pub(crate) values: BTreeMap<String, Vec<String>>,
     pub(crate) issued: Option<Duration>,
@@ -335,7 +329,6 @@ pub struct BrokerCounters {
 pub type CountersFuture<'a> = Pin<Box<dyn Future<Output = Vec<BrokerCounters>> + Send + 'a>>;
 
 /// Resolves to the clients of each broker; `None` for one that has not reported them.
-#[doc(hidden)]
 pub type ClientsFuture<'a> =
     Pin<Box<dyn Future<Output = BTreeMap<BrokerId, Option<PeerClients>>> + Send + 'a>>;
 
@@ -395,20 +388,15 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     fn identify(&self, certificate: &[u8]) -> Result<Caller, String>;
 
     /// Like [`identify`](Self::identify), for the certificate and the intermediate CAs after it. It
-    /// is asked again for open connections, when the chain may no longer be trusted. A host whose
-    /// CAs and identity rules never change need not implement this, nor the next method.
+    /// is asked again for open connections, when the chain may no longer be trusted.
     ///
     /// # Errors
     /// Why the certificate names no permitted caller, as a sentence.
-    fn identify_chain(&self, chain: &[Vec<u8>]) -> Result<Caller, String> {
-        self.identify(chain.first().ok_or("the chain has no certificate")?)
-    }
+    fn identify_chain(&self, chain: &[Vec<u8>]) -> Result<Caller, String>;
 
     /// Changes whenever [`identify_chain`](Self::identify_chain) may give other callers.
     /// [`access_changed`](Self::access_changed) resolves then too.
-    fn identity_version(&self) -> u64 {
-        0
-    }
+    fn identity_version(&self) -> u64;
 
     /// The caller with a name such as `client/alice`, as written in the token file.
     ///
@@ -416,80 +404,49 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Why there is no such caller, as a sentence.
     fn named(&self, principal: &str) -> Result<Caller, String>;
 
-    /// The caller whose bearer token has this SHA-256, in hexadecimal digits. A host that stores no
-    /// tokens need not implement this, nor the next four methods.
-    fn stored_token(&self, _hash: &str) -> Option<Caller> {
-        None
-    }
+    /// The caller whose bearer token has this SHA-256, in hexadecimal digits.
+    fn stored_token(&self, hash: &str) -> Option<Caller>;
 
     /// Redeems the login link whose token has this SHA-256, and returns its principal; `None`: it
     /// is unknown, used or expired.
-    fn use_login_link<'a>(&'a self, _hash: &'a str) -> StoreFuture<'a, Option<String>> {
-        Box::pin(async { Ok(None) })
-    }
+    fn use_login_link<'a>(&'a self, hash: &'a str) -> StoreFuture<'a, Option<String>>;
 
     /// Ends a login until its cookie expires, at the Unix time `expires`.
-    fn end_login<'a>(&'a self, _login: &'a str, _expires: Duration) -> StoreFuture<'a, ()> {
-        Box::pin(async { Err("this host stores no logouts".to_owned()) })
-    }
+    fn end_login<'a>(&'a self, login: &'a str, expires: Duration) -> StoreFuture<'a, ()>;
 
     /// Whether [`end_login`](Self::end_login) has ended this login.
-    fn login_has_ended(&self, _login: &str) -> bool {
-        false
-    }
+    fn login_has_ended(&self, login: &str) -> bool;
 
     /// Whether the login that [`use_login_link`](Self::use_login_link) has begun with this SHA-256
-    /// lasts. A host that stores no logins need not implement this, nor the next method.
-    #[doc(hidden)]
-    fn has_login(&self, _link: &str) -> bool {
-        true
-    }
+    /// lasts.
+    fn has_login(&self, link: &str) -> bool;
 
     /// Ends such a login.
-    #[doc(hidden)]
-    fn remove_login<'a>(&'a self, _link: &'a str) -> StoreFuture<'a, ()> {
-        Box::pin(async { Ok(()) })
-    }
+    fn remove_login<'a>(&'a self, link: &'a str) -> StoreFuture<'a, ()>;
 
     /// Lets the host measure a task that the gateway is about to start.
-    #[doc(hidden)]
     fn time_task(
         &self,
         task: Pin<Box<dyn Future<Output = ()> + Send>>,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        task
-    }
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
     /// A task of the gateway has panicked. `is_lasting`: no other task replaces it.
-    #[doc(hidden)]
-    fn note_panic(&self, task: &'static str, is_lasting: bool) {
-        tracing::error!(task, is_lasting, "a task panicked; see standard error");
-    }
+    fn note_panic(&self, task: &'static str, is_lasting: bool);
 
-    /// Which JSON Web Tokens the gateway accepts. A host without single sign-on need not implement
-    /// this, nor the next method.
-    #[doc(hidden)]
-    fn jwt_settings(&self) -> Option<JwtSettings> {
-        None
-    }
+    /// Which JSON Web Tokens the gateway accepts.
+    fn jwt_settings(&self) -> Option<JwtSettings>;
 
     /// The caller that a verified token names.
     ///
     /// # Errors
     /// Why it names none, as a sentence.
-    #[doc(hidden)]
-    fn identify_jwt(&self, _claims: &JwtClaims) -> Result<Caller, String> {
-        Err("this host maps no claims to principals".to_owned())
-    }
+    fn identify_jwt(&self, claims: &JwtClaims) -> Result<Caller, String>;
 
-    /// Refuses a caller whose credentials were revoked. A host without revocations need not
-    /// implement this.
+    /// Refuses a caller whose credentials were revoked.
     ///
     /// # Errors
     /// The credentials were revoked; the text says why.
-    fn check_revocation(&self, _caller: &Caller) -> Result<(), String> {
-        Ok(())
-    }
+    fn check_revocation(&self, caller: &Caller) -> Result<(), String>;
 
     /// Checks whether a caller has a permission on a topic, or on all topics that a pattern with
     /// `*` matches. `None`: on some topic, or on the cluster. Is neither counted nor audited, so it
@@ -504,150 +461,84 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         topic: Option<&str>,
     ) -> Result<(), String>;
 
-    /// Authorizes a request, and counts and audits a denial under the name `action`. A host without
-    /// an audit log and without rules for consumer groups need not implement this.
+    /// Authorizes a request, and counts and audits a denial under the name `action`.
     ///
     /// # Errors
     /// Access is denied; the text says why.
-    fn authorize(&self, caller: &Caller, _action: &str, access: Access<'_>) -> Result<(), String> {
-        let (permission, topic) = match access {
-            Access {
-                permission: Permission::DescribeGroup,
-                ..
-            } => (Permission::DescribeCluster, None),
-            Access {
-                permission: Permission::ManageGroup,
-                topic: None,
-                group: Some(_),
-            } => (Permission::ManageGroup, Some("*")),
-            Access {
-                permission: Permission::Connect,
-                ..
-            } => (Permission::Describe, None),
-            Access {
-                permission, topic, ..
-            } => (permission, topic),
-        };
-        self.check(caller, permission, topic)
-    }
+    fn authorize(&self, caller: &Caller, action: &str, access: Access<'_>) -> Result<(), String>;
 
     /// Like [`authorize`](Self::authorize), for records that the gateway delivers from a shared
     /// subscription, where no broker sees the caller.
     ///
     /// # Errors
     /// Access is denied; the text says why.
-    fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String> {
-        self.authorize(caller, access.permission.name(), access)
-    }
+    fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String>;
 
     /// Whether every broker authorizes what the gateway does for a caller. If not, the gateway
     /// looks up what it needs to decide alone.
-    fn brokers_know_callers(&self) -> bool {
-        false
-    }
+    fn brokers_know_callers(&self) -> bool;
 
-    /// Refuses a request while a rate of the caller's quota is used up. A host without quotas need
-    /// not implement this, nor the next three methods.
+    /// Refuses a request while a rate of the caller's quota is used up.
     ///
     /// # Errors
     /// The quota is exhausted.
-    fn check_quota(&self, _caller: &Caller, _limit: QuotaLimit) -> Result<(), OverQuota> {
-        Ok(())
-    }
+    fn check_quota(&self, caller: &Caller, limit: QuotaLimit) -> Result<(), OverQuota>;
 
     /// Counts bytes of a request or a response that [`check_quota`](Self::check_quota) has allowed.
-    fn charge_quota(&self, _caller: &Caller, _limit: QuotaLimit, _bytes: u64) {}
+    fn charge_quota(&self, caller: &Caller, limit: QuotaLimit, bytes: u64);
 
     /// The throttle of a new event stream or WebSocket; `None`: it never waits.
-    fn quota_turns(&self, _caller: &Caller, _limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
-        None
-    }
+    fn quota_turns(&self, caller: &Caller, limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>>;
 
     /// Counts a new event stream or WebSocket.
     ///
     /// # Errors
     /// The caller's quota allows no more connections.
-    fn count_connection(&self, _caller: &Caller) -> Result<QuotaConnection, OverQuota> {
-        Ok(Box::new(()))
-    }
+    fn count_connection(&self, caller: &Caller) -> Result<QuotaConnection, OverQuota>;
 
     /// The next change of what [`check`](Self::check) returns, from now on.
     fn access_changed(&self) -> AccessChange;
 
     /// Resolves once the host has every change of topics, rules and tokens from before the call, or
-    /// after a short time with the reason why it may not. A host that is never behind its cluster
-    /// need not implement this, nor the next three methods.
-    #[doc(hidden)]
-    fn confirm_current(&self) -> StoreFuture<'_, ()> {
-        Box::pin(async { Ok(()) })
-    }
+    /// after a short time with the reason why it may not.
+    fn confirm_current(&self) -> StoreFuture<'_, ()>;
 
     /// Why the host must serve no caller, if it may have missed revocations for too long.
-    #[doc(hidden)]
-    fn why_cut_off(&self) -> Option<String> {
-        None
-    }
+    fn why_cut_off(&self) -> Option<String>;
 
     /// A number that changes with the access rules.
-    #[doc(hidden)]
-    fn rules_version(&self) -> u64 {
-        0
-    }
+    fn rules_version(&self) -> u64;
 
     /// Whether the host knows no way to a topic, which may be because it is behind.
-    #[doc(hidden)]
-    fn cannot_reach(&self, _topic: &str) -> bool {
-        false
-    }
+    fn cannot_reach(&self, topic: &str) -> bool;
 
     /// Why a stream of these topics and patterns should move to another gateway, if it should.
     /// While the host is behind, [`access_changed`](Self::access_changed) resolves every few
     /// seconds.
-    #[doc(hidden)]
-    fn reason_to_move(&self, _topics: &[&str]) -> Option<String> {
-        None
-    }
+    fn reason_to_move(&self, topics: &[&str]) -> Option<String>;
 
-    /// The revocation lists for client certificates. A host without any need not implement this.
-    #[doc(hidden)]
-    fn revocation_lists(&self) -> RevocationLists {
-        RevocationLists::default()
-    }
+    /// The revocation lists for client certificates.
+    fn revocation_lists(&self) -> RevocationLists;
 
     /// Counts a socket among the open files of the process until the result is dropped; `None` if
     /// there is no room for it.
-    #[doc(hidden)]
-    fn admit_socket(&self) -> Option<Box<dyn Send + Sync>> {
-        Some(Box::new(()))
-    }
+    fn admit_socket(&self) -> Option<Box<dyn Send + Sync>>;
 
     /// The account of the process's memory; `None`: the gateway has one of its own, of 1 GiB.
-    #[doc(hidden)]
-    fn memory(&self) -> Option<MemoryAccount> {
-        None
-    }
+    fn memory(&self) -> Option<MemoryAccount>;
 
     /// Whether the TLS handshake of HTTPS asks for a client certificate. That of a tunnel always
     /// does.
-    #[doc(hidden)]
-    fn asks_for_certificates(&self) -> bool {
-        true
-    }
+    fn asks_for_certificates(&self) -> bool;
 
     /// What the relay of tunnels needs; `None`: the gateway accepts no tunnels.
-    #[doc(hidden)]
-    fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {
-        None
-    }
+    fn tunnels(&self) -> Option<Arc<dyn TunnelHost>>;
 
     /// The health of the broker.
     fn health(&self) -> Health;
 
-    /// Whether all replicas of the cluster have been in sync since the broker started. A host
-    /// without replicas need not implement this.
-    fn was_in_sync(&self) -> bool {
-        true
-    }
+    /// Whether all replicas of the cluster have been in sync since the broker started.
+    fn was_in_sync(&self) -> bool;
 
     /// The broker's metrics in the text format of Prometheus.
     fn metrics(&self) -> String;
@@ -656,26 +547,17 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     fn counters(&self) -> CountersFuture<'_>;
 
     /// The clients of all brokers, for the dashboard.
-    #[doc(hidden)]
-    fn clients(&self) -> ClientsFuture<'_> {
-        Box::pin(async { BTreeMap::new() })
-    }
+    fn clients(&self) -> ClientsFuture<'_>;
 
     /// The list to which the gateway adds its connections.
-    #[doc(hidden)]
-    fn client_registry(&self) -> ClientRegistry {
-        ClientRegistry::default()
-    }
+    fn client_registry(&self) -> ClientRegistry;
 
     /// Counts a request of an authenticated caller, for [`clients`](Self::clients).
-    #[doc(hidden)]
-    fn count_request(&self, _caller: &Caller) {}
+    fn count_request(&self, caller: &Caller);
 
     /// Counts a request that was refused or has failed, for [`metrics`](Self::metrics).
-    #[doc(hidden)]
-    fn count_error(&self, _status: u16, _is_token_refused: bool) {}
+    fn count_error(&self, status: u16, is_token_refused: bool);
 
     /// Counts such a request if it publishes. Its sender may not report it to anyone.
-    #[doc(hidden)]
-    fn count_publish_error(&self, _status: u16) {}
+    fn count_publish_error(&self, status: u16);
 }

@@ -88,16 +88,15 @@ use crate::tasks::GatewayTasks;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub use crate::access::fuzzing::{cookies as fuzz_cookies, tokens as fuzz_tokens};
-#[doc(hidden)]
-pub use crate::access::{FILE_CHECK_INTERVAL, JwtKeysError, check_jwt_keys};
-pub use crate::access::{TokensError, add_token, check_tokens, make_link, new_token};
+pub use crate::access::{
+    FILE_CHECK_INTERVAL, JwtKeysError, TokensError, add_token, check_jwt_keys, check_tokens,
+    make_link, new_token,
+};
 pub use crate::config::{Config, Limits};
 pub use crate::host::{
-    AccessChange, BrokerCounters, Caller, CountersFuture, Health, Host, OverQuota, QuotaConnection,
-    QuotaTurns, StoreFuture,
+    AccessChange, BrokerCounters, Caller, ClientsFuture, CountersFuture, Health, Host, JwtClaims,
+    JwtSettings, OverQuota, QuotaConnection, QuotaTurns, StoreFuture,
 };
-#[doc(hidden)]
-pub use crate::host::{ClientsFuture, JwtClaims, JwtSettings};
 pub use crate::listener::{GatewayCertificate, TlsConfigError};
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -105,17 +104,13 @@ pub use crate::live::fuzzing::websocket as fuzz_websocket;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub use crate::rest::fuzzing::{http as fuzz_http, ingest as fuzz_ingest};
-#[doc(hidden)]
 pub use crate::tunnel_host::{
     DistrustFuture, TunnelHost, TunnelLimits, TunnelRefusal, TunnelTarget,
 };
-/// The name of [`Permission`] in version 0.2.
-pub use quorate_protocol::Permission as Operation;
 pub use quorate_protocol::{Access, Permission};
 
 /// Why a gateway did not start.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// The certificates or the private key cannot be used.
     #[error(transparent)]
@@ -279,7 +274,6 @@ impl Gateway {
 
     /// Reads the keys for JSON Web Tokens whenever their file changes, and calls `report` with
     /// whether it is unusable. Cancel-safe.
-    #[doc(hidden)]
     pub async fn follow_jwt_keys(&self, report: impl Fn(bool)) -> Infallible {
         if let Some(jwt) = &self.jwt {
             jwt.keep_loaded(report).await;

@@ -120,7 +120,6 @@ pub struct ListTopics {
 
 /// Asks for the topics after a name, of a cluster whose list does not fit one frame. The reply is a
 /// [`TopicList`].
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListTopicPage {
     /// The last name of the page before; empty for the first page.

@@ -175,7 +175,6 @@ pub struct Alarm {
 
 impl Alarm {
     /// The text, with `broker ID: ` before it unless it names that broker.
-    #[doc(hidden)]
     #[must_use]
     pub fn text_with_broker(&self) -> String {
         let text = self.text.as_str();

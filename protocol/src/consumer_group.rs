@@ -266,7 +266,6 @@ pub struct Demand {
 /// A [`Demand`] for a batch. The broker answers with a [`Settled`] after the last [`Lend`] of the
 /// records that wait now. Until then it leases one record of each key. A later frame of this kind
 /// replaces an unanswered one.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
     /// Chosen by the member; the answer repeats it.

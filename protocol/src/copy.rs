@@ -75,7 +75,6 @@ pub struct ListedCopy {
 }
 
 /// Asks to store up to when read-only copies are complete. Needs feature level 4.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkCopies {
     /// Ids of the copies. Those that were promoted or deleted are ignored.
@@ -85,7 +84,6 @@ pub struct MarkCopies {
 }
 
 /// Up to when a copy is complete.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyMark {
     /// The copy has the records and positions that its source had at this time of the source's
@@ -96,7 +94,6 @@ pub struct CopyMark {
 }
 
 /// A tagged field of the replies that describe copies. Brokers send it from feature level 4 on.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyMarks {
     /// The marks of the copies in the reply, by their ids. A copy that was never complete has none.

@@ -65,7 +65,6 @@ impl RecordFilter {
     }
 
     /// As [`select`](Self::select), with the number of records that match.
-    #[doc(hidden)]
     pub fn select_and_count(
         &self,
         batch: &RecordBatch,

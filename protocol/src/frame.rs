@@ -34,7 +34,6 @@ pub struct FrameHeader {
 
 /// Why a frame header is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FrameError {
     /// The length field is smaller than the header bytes that it includes.
     #[error("a frame of kind {kind:?} has the length {len}, which is less than its header")]

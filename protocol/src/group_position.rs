@@ -58,7 +58,6 @@ pub struct ParkedReason {
 
 /// Why bytes are not a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PositionError {
     /// A later release has written them.
     #[error("the position of a group has version {0}, which needs a newer release")]

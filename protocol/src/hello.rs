@@ -53,32 +53,26 @@ pub const FEATURE_FETCH: u64 = 1024;
 
 /// The bit in `features` of a broker that knows the frame `MemberName` and the requests about jobs,
 /// and of a client that knows `Backoffs` and delivers a delayed record which was retried.
-#[doc(hidden)]
 pub const FEATURE_JOBS: u64 = 4096;
 
 /// The bit in `features` of a broker or client that knows the frames `NumberDeliveries`,
 /// `DeliveryNumbers`, `MemberWorker` and `ReceiptsFailed`, and the request `ANSWER_DELIVERIES`.
-#[doc(hidden)]
 pub const FEATURE_DELIVERIES: u64 = 8192;
 
 /// The bit in `features` of a broker or client that knows the frame `MemberState`, the lease
 /// `TAKE_SEVERAL` and the request `PARK_JOB`.
-#[doc(hidden)]
 pub const FEATURE_MEMBER_STATE: u64 = 16_384;
 
 /// The bit in `features` of a client that reports no requested delay which equals a backoff, and of
 /// a broker that relies on it.
-#[doc(hidden)]
 pub const FEATURE_WAITS: u64 = 32_768;
 
 /// The bit in `features` of a broker that takes one small batch directly behind the StreamOpen of a
 /// PRODUCE stream, and of a client that may send one.
-#[doc(hidden)]
 pub const FEATURE_FIRST_BATCH: u64 = 65_536;
 
 /// The longest batch that may be sent before its stream is accepted. Until then it waits in QUIC's
 /// window, where the broker does not count its memory.
-#[doc(hidden)]
 pub const FIRST_BATCH_BYTES_MAX: usize = 8_000;
 
 /// The first bytes of the first body on a connection.

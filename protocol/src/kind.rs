@@ -126,7 +126,6 @@ wire_code! {
         /// Handlers in other processes have failed with records of a member.
         RECEIPTS_FAILED = 0x68,
         /// How the member of a work queue handles its records.
-        #[doc(hidden)]
         MEMBER_STATE = 0x69,
         /// What the worker of a member holds from its earlier connections.
         WORKER_RESUMED = 0x6A,

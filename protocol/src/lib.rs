@@ -34,7 +34,6 @@ mod group_settings;
 mod hello;
 mod history;
 mod ids;
-#[doc(hidden)]
 pub mod internal;
 mod jobs;
 mod join;
@@ -71,12 +70,10 @@ pub use access::{
     AccessTrialEnded, ChangeAccessRules, EndAccessTrial, ListAccessRules, ListUsedAccess,
     ShowAccessTrial, TestAccess, TryAccessRules, UsedAccessList, UsedAccessText,
 };
-#[doc(hidden)]
-pub use admin::CheckGrowth;
 pub use admin::{
-    AlterTopic, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic,
-    ListTopicPage, ListTopics, PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated,
-    TopicDeleted, TopicDescription, TopicList, TopicSummary,
+    AlterTopic, CheckGrowth, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic, DeletedRange,
+    DescribeTopic, ListTopicPage, ListTopics, PartitionDescription, RecordsDeleted, TopicAltered,
+    TopicCreated, TopicDeleted, TopicDescription, TopicList, TopicSummary,
 };
 pub use balance::{
     BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, ChangeBalancing, LedTraffic,
@@ -91,7 +88,6 @@ pub use batch::{
 pub use bounded::{Blob, Bounded, Text, TooLong};
 pub use certificate::{CertificateRenewed, RenewCertificate};
 pub use checksum::{Crc32c, crc32c};
-#[doc(hidden)]
 pub use client_list::{ClientList, ClientMeanWaits, LISTED_CLIENTS_MAX, ListClients, ListedClient};
 pub use cluster::{
     Alarm, BrokerState, BrokerStatus, ClusterChange, ClusterChangeKind, ClusterChanged,
@@ -110,7 +106,6 @@ pub use copy::{
     RestoreGroup, copy_batch_prefix,
 };
 pub use debug::{DebugPart, DebugText, GetDebugReport};
-#[doc(hidden)]
 pub use deliveries::{
     AnswerDeliveries, DeliveriesAnswered, DeliveryNumbers, HoldMode, MemberState, MemberWorker,
     NumberDeliveries, ReceiptsFailed, RemoteWorker, WorkerResumed, delivery_id, delivery_number,
@@ -129,12 +124,10 @@ pub use group_admin::{
     GroupSurvey, GroupWork, ListAside, ListGroupMembers, ListGroups, ListParked, MovedPosition,
     ParkedList, ParkedRecord, PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
 };
-#[doc(hidden)]
 pub use group_control::{
     AddGroupTopic, DeadLetterCounts, GroupStatus, GroupStatuses, GroupTopicAdded, MetadataEpoch,
     PauseGroup, PauseTimes, ResumeGroup,
 };
-#[doc(hidden)]
 pub use group_moves::{GroupMoved, MoveCounts, MoveGroup};
 pub use group_owner::{GroupOwner, GroupOwnerText, GroupOwners, RestoreGroupOwner};
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
@@ -153,7 +146,6 @@ pub use ids::{
     ProducerEpoch, ProducerId, ReplicaId, Sequence, SessionId, StorageId, Term, TopicId,
 };
 pub use internal::retries::retry_wait;
-#[doc(hidden)]
 pub use jobs::{
     Backoffs, ChangeJob, CountRemovedJobs, JobChanged, JobContents, JobDetails, JobHolder, JobList,
     JobPlace, JobRetries, JobRetry, JobState, ListJobs, ListedJob, MemberName, MemberProcess,
@@ -171,37 +163,29 @@ pub use leases::{
 };
 pub use message::{Body, DecodeError, Message};
 pub use name::{NameError, TopicName};
-pub use operation::{AddedRequest, ClientRequest, Op, OpEffect, OpSpec, Rpc, rpc};
+pub use operation::{ClientRequest, Op, OpEffect, OpSpec, Rpc, rpc};
 pub use partitioning::partition_of_key;
 pub use pattern::{TopicPatterns, is_pattern, matches_pattern};
-#[doc(hidden)]
-pub use peer::PeerFacts;
-#[doc(hidden)]
-pub use peer::PeerStart;
-#[doc(hidden)]
-pub use peer::{BrokerHeartbeat, BrokerHeartbeatReply, IdleHeartbeat};
 pub use peer::{
-    Envelope, ExpiringRecords, FollowerState, LaneOpen, LedPartition, LedRange, PeerAlarms,
-    PeerBody, PeerBootstrap, PeerClock, PeerClockReply, PeerConsumers, PeerConsumersReply,
-    PeerDelayed, PeerEntry, PeerExpired, PeerExpiredReply, PeerFigures, PeerForward, PeerForwarded,
-    PeerHello, PeerHelloAck, PeerJoined, PeerMember, PeerMessage, PeerPurpose, PeerRanges,
-    PeerRangesReply, PeerRetention, PeerStarts, PeerStatus, PeerTransfer, SNAPSHOT_CHUNK_BYTES_MAX,
+    BrokerHeartbeat, BrokerHeartbeatReply, Envelope, ExpiringRecords, FollowerState, IdleHeartbeat,
+    LaneOpen, LedPartition, LedRange, PeerAlarms, PeerBody, PeerBootstrap, PeerClients, PeerClock,
+    PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerEntry, PeerExpired,
+    PeerExpiredReply, PeerFacts, PeerFigures, PeerForward, PeerForwarded, PeerHello, PeerHelloAck,
+    PeerJoined, PeerMember, PeerMessage, PeerPurpose, PeerRanges, PeerRangesReply, PeerRetention,
+    PeerStart, PeerStarts, PeerStatus, PeerTransfer, PrincipalCounters, SNAPSHOT_CHUNK_BYTES_MAX,
     SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, STARTS_FEATURE, SnapshotChunk,
     SnapshotDone, SnapshotFile, SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,
 };
-pub use peer::{PeerClients, PrincipalCounters};
 pub use permission::{Access, Permission, Resource};
 pub use produce::{
     Ack, AckLevel, Acks, Nack, PUBLISH_HEADER_LEN, PUBLISH_PREFIX_LEN, PublishHeader, Rewind,
 };
-#[doc(hidden)]
 pub use producer_names::{
     ListProducerNames, ListedProducerName, ProducerNameList, SelectProducerNames,
 };
-pub use quota::{ChangeQuota, ListQuotas, QUOTAS_MAX, QuotaInfo, QuotaList, QuotaText, Throttled};
-#[doc(hidden)]
 pub use quota::{
-    ChangeTopicQuota, REDRIVE_TOPIC_PREFIX, TOPIC_QUOTA_PREFIX, TopicLimits, TopicQuotaInfo,
+    ChangeQuota, ChangeTopicQuota, ListQuotas, QUOTAS_MAX, QuotaInfo, QuotaList, QuotaText,
+    REDRIVE_TOPIC_PREFIX, TOPIC_QUOTA_PREFIX, Throttled, TopicLimits, TopicQuotaInfo,
     TopicQuotaList,
 };
 pub use range_set::RangeSet;
@@ -221,7 +205,6 @@ pub use subscribe::{
     Audience, Compaction, CreditGrant, End, Gap, GapReason, MarkTimes, Progress, ReadEnd, TimeMark,
     records_header,
 };
-#[doc(hidden)]
 pub use tagged_reply::{
     GroupUses, OmittedTopic, StartingBrokers, StatusNotes, TaggedField, TaggedFields, TaggedReply,
     TopicCensus, TopicOrigin,

@@ -111,7 +111,6 @@ pub trait Body: Sized {
 
 /// Why bytes are not a valid message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// The frame has an unexpected kind.
     #[error("received a frame of kind {got:?}, expected {expected:?}")]

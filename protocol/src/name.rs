@@ -12,7 +12,6 @@ pub struct TopicName(Text<{ Self::LEN_MAX }>);
 
 /// Why a text is not a valid topic name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NameError {
     /// The name is empty.
     #[error("the topic name is empty: use 1 to 128 of A-Z a-z 0-9 . _ -")]

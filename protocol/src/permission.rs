@@ -6,7 +6,6 @@ use crate::ids::TopicId;
 
 /// What a principal needs for a request, a stream or an HTTP route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Permission {
     /// Open a session on the client plane.
     Connect,
@@ -42,9 +41,8 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// Every permission of version 0.3. The length is part of the API, so later ones are not in
-    /// this list.
-    pub const ALL: [Self; 14] = [
+    /// Every permission.
+    pub const ALL: [Self; 15] = [
         Self::Connect,
         Self::Describe,
         Self::Create,
@@ -59,6 +57,7 @@ impl Permission {
         Self::ManageCluster,
         Self::DescribeGroup,
         Self::Join,
+        Self::Backup,
     ];
 
     /// Completes the sentence "PRINCIPAL may not ..", before the name of a topic if the permission

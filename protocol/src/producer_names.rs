@@ -6,7 +6,6 @@ use crate::bounded::{Bounded, Text};
 use crate::message::bodies;
 
 /// Selects names of producers.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelectProducerNames {
     /// Only the names of this principal, such as `client/billing`; empty = those of all.
@@ -16,7 +15,6 @@ pub struct SelectProducerNames {
 }
 
 /// Asks for a page of the names of producers.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListProducerNames {
     /// The wanted names.
@@ -26,7 +24,6 @@ pub struct ListProducerNames {
 }
 
 /// The name of a producer.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedProducerName {
     /// A number that identifies its principal.
@@ -41,7 +38,6 @@ pub struct ListedProducerName {
 }
 
 /// The reply to [`ListProducerNames`].
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerNameList {
     /// The names, ordered by owner and name. The page after the last name is empty.

@@ -74,7 +74,6 @@ pub struct QuotaList {
 
 /// The limits that the topics of a pattern share in the whole cluster. 0 = no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicLimits {
     /// Stored bytes of one replica.
     pub bytes: u64,
@@ -88,7 +87,6 @@ pub struct TopicLimits {
 
 /// Asks to create, change or remove a topic quota. The reply is its [`TopicQuotaInfo`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChangeTopicQuota {
     /// The name of a topic, a prefix such as `team-a.*`, or `*`.
     pub pattern: Text<128>,
@@ -106,7 +104,6 @@ pub struct ChangeTopicQuota {
 
 /// A topic quota with its use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicQuotaInfo {
     /// The name of a topic, a prefix such as `team-a.*`, or `*`.
     pub pattern: Text<128>,
@@ -122,7 +119,6 @@ pub struct TopicQuotaInfo {
 
 /// The tagged field of the reply to [`ListQuotas`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicQuotaList {
     /// In the order of their patterns.
     pub quotas: Bounded<TopicQuotaInfo, 1000>,

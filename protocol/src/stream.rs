@@ -118,7 +118,6 @@ pub const EXPIRES_HEADER: &str = "quorate-expires";
 pub const DELIVER_AT_HEADER: &str = "quorate-deliver-at";
 /// The headers that a dead letter gets: its place, the group, the number of attempts and the
 /// reason.
-#[doc(hidden)]
 pub const DEAD_LETTER_HEADERS: [&str; 4] = [
     "quorate-from",
     "quorate-group",
@@ -179,7 +178,6 @@ pub struct EndPosition {
 
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Start {
     /// The first record in the log.
     Earliest,
@@ -195,7 +193,6 @@ pub enum Start {
 
 /// Where reading stops, exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Until {
     /// The high watermark at the time when the stream is accepted.
     Tail,

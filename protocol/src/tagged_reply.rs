@@ -87,7 +87,6 @@ impl TaggedField for GroupPauses {
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedReply {
     /// All of version 1.
@@ -97,7 +96,6 @@ pub struct TaggedReply {
 }
 
 /// The tagged fields of one reply.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedFields {
     /// The tag and the encoded value of each field.
@@ -105,7 +103,6 @@ pub struct TaggedFields {
 }
 
 /// Whether a topic was created as a copy.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicOrigin {
     /// `None` for an ordinary topic.
@@ -113,7 +110,6 @@ pub struct TopicOrigin {
 }
 
 /// What a backup or a mirror must know beside the list of topics.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicCensus {
     /// The clock of the broker, in microseconds since the Unix epoch.
@@ -127,7 +123,6 @@ pub struct TopicCensus {
 }
 
 /// What operators have changed about the brokers and the balancer.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusNotes {
     /// The brokers that are being removed.
@@ -139,7 +134,6 @@ pub struct StatusNotes {
 }
 
 /// The brokers that do not listen for clients yet. It counts for those that are catching up.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartingBrokers {
     /// Each broker, and the replicas of partitions that it has opened.
@@ -147,7 +141,6 @@ pub struct StartingBrokers {
 }
 
 /// When the consumer groups of a list were last used.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupUses {
     /// For each group, in the order of the list: microseconds since the Unix epoch, or `None` if
@@ -156,7 +149,6 @@ pub struct GroupUses {
 }
 
 /// A topic that access rules keep out of a list.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OmittedTopic {
     /// Id of the topic.

@@ -59,7 +59,6 @@ pub struct Checkpoint {
 
 /// Why a checkpoint was not read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CheckpointError {
     /// The checkpoint does not exist.
     #[error("there is no checkpoint at entry {index}")]
@@ -110,7 +109,6 @@ pub struct CheckpointStore {
 
 impl CheckpointStore {
     /// The most bytes of membership and state together.
-    #[doc(hidden)]
     pub const CONTENT_BYTES_MAX: u64 = CONTENT_BYTES_MAX;
 
     /// The checkpoints in the directory of a log.

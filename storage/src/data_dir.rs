@@ -36,7 +36,6 @@ pub struct StorageIdentity {
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DataDirError {
     /// The directory was never initialised.
     #[error("{} does not exist: the data directory is not initialised", path.display())]

@@ -9,7 +9,6 @@ use crate::file::Fault;
 
 /// Why a log was not created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CreateError {
     /// The directory holds a log or parts of one. Nothing was changed.
     #[error("cannot create a log in {}: it already holds one; open it, or move it aside", path.display())]
@@ -38,7 +37,6 @@ pub enum CreateError {
 
 /// Why a log was not opened. Nothing was removed or repaired.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// The directory holds no completely created log.
     #[error("{} holds no log", path.display())]
@@ -99,7 +97,6 @@ impl OpenError {
 
 /// Why entries were not written.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum WriteError {
     /// The system is out of disk space, quota or file descriptors. The log is as before the call,
     /// except that entries which the call was to replace may be removed. It stays usable.
@@ -131,7 +128,6 @@ pub enum WriteError {
 
 /// Why the start of the log was not removed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TrimError {
     /// There is no checkpoint of the state after the last entry to remove. Nothing was removed.
     #[error("cannot remove entries up to {index}: the checkpoint {} is missing", path.display())]
@@ -154,7 +150,6 @@ pub enum TrimError {
 
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The offset is not in the log.
     #[error(
@@ -186,7 +181,6 @@ pub enum ReadError {
     },
     /// A record cannot be decoded although its checksum is valid, so no single file is damaged.
     #[error("{} is damaged: a record cannot be decoded; restore the replica from its peers", dir.display())]
-    #[non_exhaustive]
     Undecodable {
         /// The directory of the log.
         dir: PathBuf,

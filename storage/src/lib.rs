@@ -41,31 +41,21 @@ pub use data_dir::{DataDir, DataDirError, StorageIdentity};
 pub use entry::{Entry, EntryKind};
 pub use error::{CreateError, OpenError, ReadError, TrimError, WriteError};
 pub use file::{
-    Access, BootId, CheckSpace, DirEntry, DiskStorage, File, IoPool, RamStorage, ReservedStorage,
-    Space, Storage, Work, read_file, write_file,
-};
-#[doc(hidden)]
-pub use file::{
-    CountedDescriptor, Crash, DeletedFiles, DiskLoad, OpenFiles, RestoringStorage,
-    SimulatedStorage, waiting_for_descriptors,
+    Access, BootId, CheckSpace, CountedDescriptor, Crash, DeletedFiles, DirEntry, DiskLoad,
+    DiskStorage, File, IoPool, OpenFiles, RamStorage, ReservedStorage, RestoringStorage,
+    SimulatedStorage, Space, Storage, Work, read_file, waiting_for_descriptors, write_file,
 };
 pub use identity::LogIdentity;
-#[doc(hidden)]
-pub use ids::IdLookup;
-pub use ids::{IdCheck, IdFiles, IdMergeLimits, IdPosition, IdTables, NewIds};
+pub use ids::{IdCheck, IdFiles, IdLookup, IdMergeLimits, IdPosition, IdTables, NewIds};
 pub use journal::{Journal, JournalWrite, SaveRecord};
 pub use known_starts::{KnownStart, KnownStarts};
-#[doc(hidden)]
-pub use log::{CheckScope, DeviceCheck};
 pub use log::{
-    InstallError, LogConfig, LogReader, LogWriter, OpenedLog, ReadOutcome, Recovery, SegmentInfo,
-    SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError, SnapshotVerifier,
-    TornTail, VerifiedSnapshot, create_log, discard_incoming, install_snapshot, log_exists,
-    log_identity, mark_flushed, mark_unflushed, may_have_lost_writes, open_committed_log, open_log,
-    reopen_log,
+    CheckScope, DeviceCheck, InstallError, LogConfig, LogReader, LogWriter, OpenObserver,
+    OpenedLog, ReadOutcome, Recovery, SegmentInfo, SnapshotExport, SnapshotExportError,
+    SnapshotImport, SnapshotImportError, SnapshotVerifier, SummaryWriter, TornTail,
+    VerifiedSnapshot, create_log, discard_incoming, install_snapshot, log_exists, log_identity,
+    mark_flushed, mark_unflushed, may_have_lost_writes, open_committed_log, open_log, reopen_log,
 };
-#[doc(hidden)]
-pub use log::{OpenObserver, SummaryWriter, open_observed_log};
 pub use read_mode::ReadMode;
 pub use salvage::{Salvaged, SalvagedDir, SalvagedEntries, SalvagedLog};
 pub use segment::{SegmentRoller, frame_len};

@@ -78,7 +78,6 @@ use std::io::Write;
 mod brokers;
 mod clients;
 mod corpus;
-#[doc(hidden)]
 pub mod deadline;
 mod disk_gate;
 mod files;

@@ -10,8 +10,8 @@ use quorate_broker::auth::TrustDomain;
 use quorate_broker::clock::{Clock, SystemClock};
 use quorate_broker::config::TlsMaterial;
 use quorate_broker::transport::{
-    BrokerTls, Crypto, EndpointParts, Limits, PeerConfig, PeerConnection, PeerEndpoint, Timings,
-    Traffic,
+    BrokerTls, Crypto, EndpointParts, Limits, LinkSettings, PeerConfig, PeerConnection,
+    PeerEndpoint, Timings, Traffic,
 };
 use quorate_certs::Issued;
 use quorate_protocol::{Flags, FrameHeader, Kind};
@@ -90,7 +90,12 @@ fn endpoint(issued: &Issued) -> Outcome<PeerEndpoint> {
     };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let cluster = TrustDomain::parse("test")?;
-    let tls = BrokerTls::load(&material, cluster, Crypto::aws_lc(), Arc::clone(&clock))?;
+    let tls = BrokerTls::load(
+        &material,
+        cluster.into(),
+        Crypto::aws_lc(),
+        Arc::clone(&clock),
+    )?;
     let config = PeerConfig {
         tls: Arc::new(tls),
         limits: Limits {
@@ -106,5 +111,11 @@ fn endpoint(issued: &Issued) -> Outcome<PeerEndpoint> {
         cancel: CancellationToken::new(),
         metrics: Arc::default(),
     };
-    Ok(PeerEndpoint::bind(config, parts)?)
+    let no_sockets = Arc::new(|_| Err(std::io::Error::other("this endpoint has one socket")));
+    Ok(PeerEndpoint::bind(
+        config,
+        LinkSettings::default(),
+        no_sockets,
+        parts,
+    )?)
 }

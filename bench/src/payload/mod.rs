@@ -19,10 +19,8 @@ pub(crate) const JSON_BYTES_MIN: usize = 64;
 const POOL_BYTES: usize = 2 << 20;
 
 /// What messages contain beside their stamp.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum PayloadKind {
     /// Bytes that do not compress.
     #[default]

@@ -172,7 +172,6 @@ impl Rival {
 }
 
 /// The servers of rivals. They start for their first run, and are killed when this is dropped.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct RivalServers {
     clusters: BTreeMap<&'static str, RivalCluster>,

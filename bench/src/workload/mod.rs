@@ -36,51 +36,15 @@ use crate::{clock, machine};
 
 /// Runs a workload. A topic that was created for the run is deleted afterwards.
 ///
-/// # Errors
-///
-/// A parameter is out of range, a broker refused a request or was unreachable for longer than the
-/// delivery timeout, or a load generator process failed.
-pub async fn run(environment: &RunEnvironment<'_>, params: &Params) -> Result<Run, BenchError> {
-    run_with_neighbor(environment, params, None).await
-}
-
-/// Like [`run`]. `neighbor` has the client settings of a second identity, `client/bench-neighbor`,
-/// which makes the heavy load of `fairness` and `quota`.
+/// `neighbor` has the client settings of a second identity, `client/bench-neighbor`, which makes
+/// the heavy load of `fairness` and `quota`. With `filled_ids`, each message of `pub` has a new id,
+/// and so many ids are published before the measurement; [`Run::ids`] has what they cost.
 ///
 /// # Errors
 ///
-/// As for [`run`], or the workload needs a neighbor and has none.
-pub async fn run_with_neighbor(
-    environment: &RunEnvironment<'_>,
-    params: &Params,
-    neighbor: Option<&[(String, String)]>,
-) -> Result<Run, BenchError> {
-    run_with_options(environment, params, LoadOptions::default(), neighbor, None).await
-}
-
-/// Like [`run`] for `pub`, with a new id on each message; [`Run::ids`] has what they cost. `filled`
-/// ids are published before the measurement.
-///
-/// # Errors
-///
-/// As for [`run`], or the parameters have another workload, keys, an existing topic or an ack
-/// level.
-pub async fn run_with_ids(
-    environment: &RunEnvironment<'_>,
-    params: &Params,
-    filled: u64,
-) -> Result<Run, BenchError> {
-    let options = LoadOptions::default();
-    run_with_options(environment, params, options, None, Some(filled)).await
-}
-
-/// Like [`run_with_neighbor`] and [`run_with_ids`], with further options.
-///
-/// # Errors
-///
-/// As for these, or the options do not suit the parameters.
-#[doc(hidden)]
-pub async fn run_with_options(
+/// The parameters are out of range or do not suit each other, a broker refused a request or was
+/// unreachable for longer than the delivery timeout, or a load generator process failed.
+pub async fn run(
     environment: &RunEnvironment<'_>,
     params: &Params,
     options: LoadOptions,

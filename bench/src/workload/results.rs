@@ -25,7 +25,6 @@ pub(super) const RATE_SECONDS_MIN: f64 = 1.0;
 
 impl Results {
     /// Whether messages were counted, but for too short a time to give a rate.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_too_short(&self) -> bool {
         self.duration_s < RATE_SECONDS_MIN

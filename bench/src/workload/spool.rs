@@ -26,7 +26,6 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(600);
 
 /// The results of [`measure_spool`].
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct SpoolRates {
     /// Messages that went through the spool.
     pub messages: u64,

@@ -69,7 +69,6 @@ pub struct AuditEvent {
 
 impl AuditEvent {
     /// Whether the line precedes its change. Its code is `AMBIGUOUS_COMMIT` then.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_intent(&self) -> bool {
         self.code == ErrorCode::AMBIGUOUS_COMMIT && self.reason == INTENT_REASON
@@ -78,7 +77,6 @@ impl AuditEvent {
 
 /// The certificate or token from which an `[[identity]]` rule has derived a principal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CredentialOrigin {
     /// The name that the rule has matched.
     pub name: String,
@@ -90,7 +88,6 @@ pub struct CredentialOrigin {
 
 impl CredentialOrigin {
     /// Keeps the first 256 characters of each text.
-    #[doc(hidden)]
     #[must_use]
     pub fn new(name: &str, issuer: &str, serial: &str) -> Self {
         let [name, issuer, serial] =
@@ -115,7 +112,6 @@ pub trait AuditLog: fmt::Debug + Send + Sync {
     }
 
     /// Calls `written` once the lines so far would outlast this process, or drops it. Never waits.
-    #[doc(hidden)]
     fn flush_then(&self, written: Box<dyn FnOnce() + Send>) {
         written();
     }

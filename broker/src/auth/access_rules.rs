@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn default_allows_clients_what_version_0_1_did() {
+    fn default_allows_each_role_its_permissions() {
         let open = AccessRules::default();
         for operation in Permission::ALL {
             for name in ["client/a", "admin/a", "gateway/a", "broker/a"] {
@@ -468,7 +468,7 @@ mod tests {
     fn backup_gives_only_permissions_that_read() {
         let rules = rules(&["allow client/b backup *"]);
         let access = |permission| Access::to(permission).on("orders").in_group("billing");
-        let allowed = Permission::ALL.into_iter().chain([Permission::Backup]);
+        let allowed = Permission::ALL.into_iter();
         let allowed: Vec<_> = allowed
             .filter(|permission| {
                 let decided = rules.decide(&principal("client/b"), access(*permission), None);

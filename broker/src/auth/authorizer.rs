@@ -109,7 +109,6 @@ impl Authorizer {
     }
 
     /// Decides and audits for a requester whose principal may come from an `[[identity]]` rule.
-    #[doc(hidden)]
     #[must_use]
     pub const fn about<'a>(
         &'a self,
@@ -283,7 +282,6 @@ impl Authorizer {
 }
 
 /// The decisions about one requester that the audit log records.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct AuditedRequester<'a> {
     authorizer: &'a Authorizer,

@@ -10,7 +10,6 @@ use x509_parser::prelude::FromDer;
 
 /// Why a certificate cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum CertificateError {
     /// The bytes are not an X.509 certificate, or an extension is malformed.
     #[error("the certificate is malformed: {reason}")]

@@ -18,7 +18,6 @@ const SHOWN_CHARACTERS_MAX: usize = 128;
 
 /// Why a certificate names no principal of this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum IdentityError {
     /// The certificate has no URI name, or more than one.
     #[error(
@@ -51,14 +50,12 @@ pub enum IdentityError {
     },
     /// No `[[identity]]` rule matches a name of the certificate or the token.
     #[error("no [[identity]] rule matches these names: {names}")]
-    #[non_exhaustive]
     NoRule {
         /// The first names, each with its kind.
         names: String,
     },
     /// An `[[identity]]` rule matches a name, and gives no principal.
     #[error("[[identity]] rule {rule} matches {name}, but {cause}")]
-    #[non_exhaustive]
     Rule {
         /// The number of the rule, from 1.
         rule: usize,

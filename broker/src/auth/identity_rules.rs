@@ -72,7 +72,6 @@ fn is_like_host(name: &str) -> bool {
 }
 
 /// The `[[identity]]` rules of a broker. Without any, a certificate must name its principal itself.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct IdentityRules {
     cluster: TrustDomain,
@@ -81,9 +80,7 @@ pub struct IdentityRules {
 }
 
 /// A principal, and how it was found.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Identified {
     /// The principal.
     pub principal: Principal,
@@ -100,6 +97,13 @@ impl Identified {
         let origin =
             |_| CredentialOrigin::new(&self.name, certificate.issuer(), certificate.serial());
         self.rule.map(origin)
+    }
+}
+
+impl From<TrustDomain> for IdentityRules {
+    /// Those of a broker without `[[identity]]` rules.
+    fn from(cluster: TrustDomain) -> Self {
+        Self::new(cluster, Vec::new())
     }
 }
 

@@ -44,6 +44,4 @@ pub use crate::auth::permission::permits;
 pub use crate::auth::revocations::{Credential, Revocation, Revocations, Revoked};
 pub use crate::auth::used_access::{AccessRecorder, Use};
 pub use quorate_protocol::Permission;
-/// The name of [`Permission`] in version 0.2.
-pub use quorate_protocol::Permission as Operation;
 pub(crate) use rule_change::RuleChange;

@@ -32,21 +32,19 @@ mod tests {
 
     #[test]
     fn each_role_has_its_permissions_only() {
-        let of_client = [Permission::ManageCluster, Permission::Join];
-        assert_eq!(refused("admin"), [Permission::Join]);
-        assert_eq!(refused("client"), of_client);
-        assert_eq!(refused("broker"), of_client);
-        assert_eq!(refused("gateway"), Permission::ALL[1..]);
-        assert_eq!(refused("join"), Permission::ALL[1..13]);
-    }
+        use Permission::{Backup, Connect, Join, ManageCluster};
+        let all_but = |allowed: &[Permission]| {
+            Vec::from_iter(
+                Permission::ALL
+                    .into_iter()
+                    .filter(|one| !allowed.contains(one)),
+            )
+        };
 
-    #[test]
-    fn only_clients_and_administrators_may_back_up() {
-        let domain = TrustDomain::parse("prod").unwrap();
-        let may = ["admin", "client", "broker", "gateway", "join"].map(|role| {
-            let principal = Principal::named(&format!("{role}/x"), &domain).unwrap();
-            permits(&principal, Permission::Backup)
-        });
-        assert_eq!(may, [true, true, false, false, false]);
+        assert_eq!(refused("admin"), [Join]);
+        assert_eq!(refused("client"), [ManageCluster, Join]);
+        assert_eq!(refused("broker"), [ManageCluster, Join, Backup]);
+        assert_eq!(refused("gateway"), all_but(&[Connect]));
+        assert_eq!(refused("join"), all_but(&[Connect, Join]));
     }
 }

@@ -14,7 +14,6 @@ use crate::transport::chain_validity;
 ///
 /// # Errors
 /// Callers refuse it now.
-#[doc(hidden)]
 pub fn check_gateway_certificate(pem: &[u8], now: Duration) -> Result<Option<String>, String> {
     let chain = quorate_pem::certificates(pem).map_err(|error| {
         let reason = error.explained("FILE");

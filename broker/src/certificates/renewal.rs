@@ -122,7 +122,7 @@ fn hosts_without_certificate(config: &Config) -> Vec<String> {
         return Vec::new();
     };
     let hosts = advertised_host(config).into_iter();
-    let hosts = hosts.chain(config.extra_hosts());
+    let hosts = hosts.chain(config.extra_hosts.iter().cloned());
     hosts.filter(|host| !report.names_host(host)).collect()
 }
 
@@ -146,7 +146,7 @@ fn hosts(config: &Config) -> Vec<String> {
     let bound = [listeners.client.ip(), listeners.peer.ip()];
     let bound = bound.iter().filter(|address| !address.is_unspecified());
     hosts.extend(bound.map(ToString::to_string));
-    hosts.extend(config.extra_hosts());
+    hosts.extend(config.extra_hosts.iter().cloned());
     hosts.sort();
     hosts.dedup();
     hosts

@@ -75,7 +75,6 @@ pub trait Clock: Debug + Send + Sync {
 
     /// The time between two rounds of periodic work, such as retention. It is `usual`, except in
     /// tests that wait for such work. Timeouts and failure detection must not use it.
-    #[doc(hidden)]
     fn interval(&self, usual: Duration) -> Duration {
         usual
     }

@@ -78,7 +78,6 @@ impl ChangedFiles {
 
 impl<T: PartialEq> ChangedFiles<T> {
     /// Like [`ChangedFiles::new`], for files of any kind.
-    #[doc(hidden)]
     #[must_use]
     pub const fn of(in_use: T) -> Self {
         Self {
@@ -89,7 +88,6 @@ impl<T: PartialEq> ChangedFiles<T> {
     }
 
     /// Like [`ChangedFiles::check`], for files of any kind.
-    #[doc(hidden)]
     pub fn check_content<R: ToString, E: ToString>(
         &mut self,
         files: Result<T, R>,

@@ -13,7 +13,6 @@ use crate::config::value::Unit;
 /// The longest text of a setting, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
 /// With names of 253 bytes, the certificate still fits into the 16 KiB of a handshake.
-#[doc(hidden)]
 pub const HOSTS_MAX: usize = 32;
 /// The longest path or list of a setting, in bytes.
 const PATH_BYTES_MAX: usize = 4096;

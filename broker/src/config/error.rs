@@ -6,7 +6,6 @@ use crate::config::source::SettingSource;
 
 /// A configuration error. Loading reports all of them at once.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {path}: {reason}")]
@@ -86,7 +85,6 @@ pub enum ConfigError {
     },
     /// One of the `[[identity]]` rules is invalid.
     #[error("[[identity]] ({source_of}): {reason}")]
-    #[non_exhaustive]
     Identity {
         /// Where it is set.
         source_of: SettingSource,

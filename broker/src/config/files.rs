@@ -18,7 +18,6 @@ const CRL_BYTES_MAX: u64 = 8 << 20;
 
 /// Why a certificate or key file cannot be used.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum FileError {
     /// The file cannot be read.
     #[error("cannot read `{key}` {}: {source}", path.display())]

@@ -20,6 +20,8 @@ pub struct GatewayConfig {
     pub tokens_file: Option<PathBuf>,
     /// The directory with the one-time login links for browsers.
     pub login_dir: Option<PathBuf>,
+    /// Whether the TLS handshake of HTTPS asks for a client certificate.
+    pub client_certificates: bool,
     /// Other origins whose web pages may call the gateway.
     pub cors_origins: Vec<String>,
     /// Open connections.
@@ -36,6 +38,17 @@ pub struct GatewayConfig {
     pub subscriber_queue_messages_max: u32,
     /// Bytes in the queue of one subscriber.
     pub subscriber_queue_bytes_max: ByteSize,
+    /// The limits of tunnels; `None`: the gateway accepts none.
+    pub tunnel: Option<TunnelConfig>,
+}
+
+/// The limits of the tunnels that a gateway relays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TunnelConfig {
+    /// Open tunnels of one principal.
+    pub per_principal_max: u32,
+    /// New tunnels per second.
+    pub handshakes_per_second_max: u32,
 }
 
 impl GatewayConfig {
@@ -51,11 +64,17 @@ impl GatewayConfig {
             key_file: or("gateway.key_file", "tls.key_file"),
             tokens_file: text("gateway.tokens_file").map(PathBuf::from),
             login_dir: text("gateway.login_dir").map(PathBuf::from),
+            client_certificates: settings.text("gateway.client_certificates") == "true",
             cors_origins: origins
                 .split(',')
                 .map(|origin| origin.trim().to_owned())
                 .filter(|origin| !origin.is_empty())
                 .collect(),
+            tunnel: (settings.text("gateway.tunnel") == "true").then(|| TunnelConfig {
+                per_principal_max: settings.narrow("gateway.tunnels_per_principal_max"),
+                handshakes_per_second_max: settings
+                    .narrow("gateway.tunnel_handshakes_per_second_max"),
+            }),
             connections_max: settings.narrow("gateway.connections_max"),
             requests_per_second_max: settings.nonzero("gateway.requests_per_second_max"),
             body_bytes_max: settings.size("gateway.body_bytes_max"),

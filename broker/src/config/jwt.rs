@@ -13,7 +13,6 @@ const KEYS: [&str; 3] = [
 
 impl Config {
     /// Issuer, audience and key file of `[gateway.jwt]`; `None` if the gateway accepts no JWTs.
-    #[doc(hidden)]
     #[must_use]
     pub fn gateway_jwt(&self) -> Option<(&str, &str, &Path)> {
         let [issuer, audience, keys] = KEYS.map(|key| self.settings.optional_text(key));

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use quorate_net::Congestion;
-use quorate_protocol::{BrokerId, ByteSize};
+use quorate_protocol::BrokerId;
 
 use crate::config::check::Value;
 use crate::config::error::ConfigError;
@@ -30,6 +29,10 @@ pub struct Config {
     pub listeners: ListenersConfig,
     /// The files with this broker's certificates and key.
     pub tls: TlsFiles,
+    /// The file with revocation lists.
+    pub(crate) crl_file: Option<CrlFile>,
+    /// Further hosts that this broker's certificate names.
+    pub(crate) extra_hosts: Vec<String>,
     /// The directory with the CAs that this broker renews certificates with; `None`: it renews
     /// none.
     pub authority_dir: Option<PathBuf>,
@@ -111,7 +114,6 @@ impl Config {
 
     /// Uses so many threads unless `node.threads` is set. Without this call the default is one, so
     /// that a simulated or embedded broker does not depend on the cores of its machine.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_default_threads(mut self, threads: usize) -> Self {
         self.settings
@@ -124,65 +126,6 @@ impl Config {
     pub(crate) fn peer_addresses(&self) -> BTreeMap<BrokerId, String> {
         let peers = self.peers.iter();
         peers.map(|peer| (peer.id, peer.address.clone())).collect()
-    }
-
-    /// The value of `raft.window_bytes`.
-    pub(crate) fn raft_window(&self) -> ByteSize {
-        self.settings.size("raft.window_bytes")
-    }
-
-    /// The value of `tls.crl_file`.
-    pub(crate) fn crl_file(&self) -> Option<CrlFile> {
-        let path = self.settings.optional_text("tls.crl_file")?;
-        Some(CrlFile(path.into()))
-    }
-
-    /// The hosts in `tls.extra_hosts`.
-    pub(crate) fn extra_hosts(&self) -> impl Iterator<Item = String> {
-        let hosts = self.settings.optional_text("tls.extra_hosts").into_iter();
-        let hosts = hosts.flat_map(|hosts| hosts.split(','));
-        hosts.map(|host| host.trim().to_owned())
-    }
-
-    /// The value of `limits.connections_per_address_max`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn connections_per_address_max(&self) -> u32 {
-        self.settings.narrow("limits.connections_per_address_max")
-    }
-
-    /// The value of `limits.handshakes_per_second_max`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn handshakes_per_second_max(&self) -> u32 {
-        self.settings.narrow("limits.handshakes_per_second_max")
-    }
-
-    /// The value of `gateway.client_certificates`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn gateway_client_certificates(&self) -> bool {
-        self.settings.text("gateway.client_certificates") == "true"
-    }
-
-    /// The values of `gateway.tunnels_per_principal_max` and
-    /// `gateway.tunnel_handshakes_per_second_max`, if `gateway.tunnel` is set.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn gateway_tunnel(&self) -> Option<[u32; 2]> {
-        let limits = [
-            "gateway.tunnels_per_principal_max",
-            "gateway.tunnel_handshakes_per_second_max",
-        ];
-        let is_on = self.settings.text("gateway.tunnel") == "true";
-        is_on.then(|| limits.map(|key| self.settings.narrow(key)))
-    }
-
-    /// The value of `limits.congestion`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn congestion(&self) -> Congestion {
-        Congestion::named(self.settings.text("limits.congestion")).unwrap_or_default()
     }
 
     /// The effective configuration as TOML, each line with its source.
@@ -218,10 +161,16 @@ impl Config {
             let keys = ["tls.peer_ca_file", "tls.client_ca_file"];
             rule.trusted_files = keys.map(|key| (key, settings.text(key).into())).into();
         }
+
+        let crl_file = settings.optional_text("tls.crl_file");
+        let extra_hosts = settings.optional_text("tls.extra_hosts").into_iter();
+        let extra_hosts = extra_hosts.flat_map(|hosts| hosts.split(','));
         Self {
             node: NodeConfig::read(&settings),
             listeners: ListenersConfig::read(&settings),
             tls: TlsFiles::from_settings(&settings),
+            crl_file: crl_file.map(|path| CrlFile(path.into())),
+            extra_hosts: extra_hosts.map(|host| host.trim().to_owned()).collect(),
             authority_dir: settings.optional_text("authority.dir").map(PathBuf::from),
             storage: StorageConfig::read(&settings),
             raft: RaftConfig::read(&settings),
@@ -237,21 +186,13 @@ impl Config {
         }
     }
 
-    /// The zone of this broker; empty if it has none.
-    #[must_use]
-    pub fn zone(&self) -> &str {
-        self.settings.text("node.zone")
-    }
-
     /// Whether there are `[[identity]]` rules.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_identity_rules(&self) -> bool {
         !self.identity.is_empty()
     }
 
     /// Whether an `[[identity]]` rule is for tokens.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_jwt_rules(&self) -> bool {
         let mut rules = self.identity.iter();
@@ -259,19 +200,9 @@ impl Config {
     }
 
     /// Where the `[[identity]]` rule with this number, from 1, is written.
-    #[doc(hidden)]
     #[must_use]
     pub fn rule_source(&self, number: usize) -> Option<&SettingSource> {
         Some(&self.identity.get(number.checked_sub(1)?)?.source)
-    }
-
-    /// The message ids that a partition collects in memory for one table.
-    pub(crate) fn dedup_table_ids(&self) -> usize {
-        self.settings.narrow("storage.dedup_table_ids")
-    }
-
-    pub(crate) fn scrub_bytes_per_second(&self) -> usize {
-        self.settings.narrow("storage.scrub_bytes_per_second")
     }
 
     /// The violated rules between keys.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
+use quorate_net::Congestion;
 use quorate_protocol::{BrokerId, ByteSize};
 
 use crate::config::merge::Settings;
@@ -21,6 +22,8 @@ pub struct NodeConfig {
     pub name: String,
     /// The cluster's name.
     pub cluster: String,
+    /// The zone of this broker; empty if it has none.
+    pub zone: String,
     /// The directory with the broker's data.
     pub data_dir: PathBuf,
     /// The directory for state that the broker keeps outside `data_dir`.
@@ -68,6 +71,10 @@ pub struct StorageConfig {
     pub disk_warn_percent: u8,
     /// Free disk space below which the broker refuses batches.
     pub disk_stop_percent: u8,
+    /// The message ids that a partition collects in memory for one table.
+    pub dedup_table_ids: usize,
+    /// The rate at which stored data is read back and checked.
+    pub scrub_bytes_per_second: usize,
 }
 
 /// The settings of Raft.
@@ -83,6 +90,8 @@ pub struct RaftConfig {
     pub election_max: Duration,
     /// Maximum number of bytes of entries in one replication message.
     pub append_bytes_max: ByteSize,
+    /// The bytes that may be in flight to one other broker.
+    pub window_bytes: ByteSize,
     /// Whether leadership returns to the first replica of a partition.
     pub preferred_leader: bool,
 }
@@ -94,6 +103,10 @@ pub struct LimitsConfig {
     pub connections_max: u32,
     /// Client connections of one principal.
     pub connections_per_principal_max: u32,
+    /// Client connections from one address.
+    pub connections_per_address_max: u32,
+    /// New connections per second.
+    pub handshakes_per_second_max: u32,
     /// The maximum age of a client connection.
     pub session_age_max: Duration,
     /// Open streams of one connection.
@@ -108,6 +121,8 @@ pub struct LimitsConfig {
     pub connection_credit_bytes: ByteSize,
     /// The largest datagram that path MTU discovery tries, in bytes.
     pub datagram_bytes_max: u16,
+    /// The congestion control of all connections.
+    pub congestion: Congestion,
     /// Partitions of one topic.
     pub partitions_per_topic_max: u32,
     /// Partitions on this broker.
@@ -190,6 +205,7 @@ impl NodeConfig {
             id: BrokerId::new(settings.narrow("node.id")),
             name: settings.text("node.name").to_owned(),
             cluster: settings.text("node.cluster").to_owned(),
+            zone: settings.text("node.zone").to_owned(),
             data_dir: settings.text("node.data_dir").into(),
             bootstrap: settings.text("node.bootstrap") == "true",
             bootstraps_closed: settings.text("node.initial_access") == "closed",
@@ -231,6 +247,8 @@ impl StorageConfig {
     pub(crate) fn read(settings: &Settings) -> Self {
         Self {
             segment_bytes: settings.size("storage.segment_bytes"),
+            scrub_bytes_per_second: settings.narrow("storage.scrub_bytes_per_second"),
+            dedup_table_ids: settings.narrow("storage.dedup_table_ids"),
             disk_warn_percent: settings.narrow("storage.disk_warn_percent"),
             disk_stop_percent: settings.narrow("storage.disk_stop_percent"),
         }
@@ -245,6 +263,7 @@ impl RaftConfig {
             election_min: settings.duration("raft.election_ms_min"),
             election_max: settings.duration("raft.election_ms_max"),
             append_bytes_max: settings.size("raft.append_bytes_max"),
+            window_bytes: settings.size("raft.window_bytes"),
             preferred_leader: settings.text("raft.preferred_leader") == "true",
         }
     }
@@ -255,6 +274,8 @@ impl LimitsConfig {
         Self {
             connections_max: settings.narrow("limits.connections_max"),
             connections_per_principal_max: settings.narrow("limits.connections_per_principal_max"),
+            handshakes_per_second_max: settings.narrow("limits.handshakes_per_second_max"),
+            connections_per_address_max: settings.narrow("limits.connections_per_address_max"),
             session_age_max: settings.duration("limits.session_age_h_max"),
             streams_per_connection_max: settings.narrow("limits.streams_per_connection_max"),
             record_bytes_max: settings.size("limits.record_bytes_max"),
@@ -262,6 +283,7 @@ impl LimitsConfig {
             producer_credit_bytes: settings.size("limits.producer_credit_bytes"),
             connection_credit_bytes: settings.size("limits.connection_credit_bytes"),
             datagram_bytes_max: settings.narrow("limits.datagram_bytes_max"),
+            congestion: Congestion::named(settings.text("limits.congestion")).unwrap_or_default(),
             partitions_per_topic_max: settings.narrow("limits.partitions_per_topic_max"),
             partitions_max: settings.narrow("limits.partitions_max"),
             topics_max: settings.narrow("limits.topics_max"),

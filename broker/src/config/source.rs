@@ -4,7 +4,6 @@ use std::fmt;
 
 /// Where a setting comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SettingSource {
     /// The setting is not set; its default applies.
     Default,

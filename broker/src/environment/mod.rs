@@ -4,9 +4,9 @@
 
 mod memory_limit;
 
-use std::net::{SocketAddr, UdpSocket};
+use std::fmt;
+use std::net::UdpSocket;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use quorate_protocol::{ByteSize, FEATURE_LEVELS};
 use quorate_storage::{DiskStorage, OpenFiles, Storage};
@@ -16,21 +16,18 @@ use crate::clock::{Clock, SystemClock};
 use crate::config::ConfigSource;
 use crate::metadata::Entropy;
 use crate::metrics::{Metrics, SpanSink, TimedStorage};
-use crate::transport::{Crypto, Socket};
+use crate::transport::{BindSocket, Crypto, Socket};
 
 /// Tests set this environment variable for the brokers that they start as processes. It turns off
 /// every protection of the disk, so only builds with debug assertions read it. See
 /// [`DiskStorage::with_fixed_space`].
 const FIXED_SPACE_VARIABLE: &str = "QRT_FIXED_SPACE";
 
-/// Binds a UDP socket.
-pub type Sockets = Arc<dyn Fn(SocketAddr) -> io::Result<Socket> + Send + Sync>;
-
 /// The resources that a broker runs on.
 #[derive(Clone)]
 pub struct Environment {
     /// Opens its sockets.
-    pub sockets: Sockets,
+    pub sockets: BindSocket,
     /// The disk with its data.
     pub storage: Arc<dyn Storage>,
     /// The provider of TLS cryptography.

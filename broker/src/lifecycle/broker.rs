@@ -93,14 +93,12 @@ impl Broker {
 
     /// For tests on one thread: makes consumer groups panic if a walk of all topics finds a change
     /// that did not wake them.
-    #[doc(hidden)]
     pub fn check_wake_ups(&self) {
         self.service.consumer_groups().check_wake_ups();
     }
 
     /// For tests with debug assertions: the topics, partitions and groups that were visited so far,
     /// and the tasks that their changes have woken.
-    #[doc(hidden)]
     #[must_use]
     pub fn visits(&self) -> u64 {
         self.metadata.visits()
@@ -137,7 +135,6 @@ impl Broker {
 
     /// A function that raises the alarm about brokers that the gateway cannot reach, with this
     /// text, or clears it.
-    #[doc(hidden)]
     pub fn gateway_reach_alarm(&self) -> impl Fn(Option<String>) + Send + Sync + use<> {
         let own_state = Arc::clone(&self.own_state);
         move |text| own_state.set_alarm(AlarmKind::GatewayCannotReach, text)
@@ -145,7 +142,6 @@ impl Broker {
 
     /// A function that raises or clears the alarm about the keys with which the gateway verifies
     /// JWTs.
-    #[doc(hidden)]
     pub fn jwt_keys_alarm(&self) -> impl Fn(bool) + Send + Sync + use<> {
         let own_state = Arc::clone(&self.own_state);
         move |refused| {
@@ -156,7 +152,6 @@ impl Broker {
 
     /// A function that raises or clears the alarms about the gateway's own certificate. It takes
     /// the PEM text in use, and whether the changed files are refused.
-    #[doc(hidden)]
     pub fn gateway_certificate_alarms(&self) -> impl Fn(&[u8], bool) + Send + Sync + use<> {
         let own_state = Arc::clone(&self.own_state);
         let clock = Arc::clone(&self.environment.clock);
@@ -167,14 +162,12 @@ impl Broker {
     }
 
     /// The lists of `tls.crl_file` that are in force, for the gateway.
-    #[doc(hidden)]
     #[must_use]
     pub fn revocation_lists(&self) -> RevocationLists {
         self.revocation_lists.clone()
     }
 
     /// The account of memory, for the gateway in the same process.
-    #[doc(hidden)]
     #[must_use]
     pub fn memory(&self) -> MemoryAccount {
         self.metadata.registry().memory().clone()

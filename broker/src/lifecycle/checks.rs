@@ -18,24 +18,13 @@ use crate::replication::journal_dir;
 use crate::transport::BindError;
 
 /// What a warning is about, and the problem with the next step.
-#[doc(hidden)]
 pub type TlsWarning = (&'static str, (String, String));
 
 /// Loads the files in `[tls]` as a start does, and checks that they fit the listeners. Issues and
-/// renews no certificate.
+/// renews no certificate. Returns warnings about the revocation lists and the identity rules.
 ///
 /// # Errors
 /// The files cannot be used.
-pub fn check_certificates(config: &Config, environment: &Environment) -> Result<(), StartError> {
-    check_tls(config, environment).map(drop)
-}
-
-/// Like [`check_certificates`]. Returns warnings about the revocation lists and the identity
-/// rules.
-///
-/// # Errors
-/// The files cannot be used.
-#[doc(hidden)]
 pub fn check_tls(
     config: &Config,
     environment: &Environment,
@@ -87,7 +76,7 @@ pub fn check_data_dir(
     let start = starting_point(config, mode, fresh, &dry)?;
     for name in STATE_LOGS {
         let location = data.state_log(name, !fresh);
-        StateLog::open_at(&dry.storage, &location)?;
+        StateLog::open(&dry.storage, &location)?;
         // A start writes nothing there, but the broker stops at its first small write if it cannot.
         let path = journal_dir(&location);
         let created = dry.storage.exists(&path).and_then(|exists| {

@@ -12,7 +12,6 @@ use crate::{auth, config, metadata, replication, transport};
 
 /// Why a broker did not start. The text of each error says what to do.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// The directory contains no broker's data.
     #[error("{} contains no broker data; to start with an empty directory, add --init", .0.display())]
@@ -138,7 +137,6 @@ impl StartError {
     }
 
     /// Whether another process has the data directory open.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_in_use(&self) -> bool {
         matches!(self, Self::DataDir(DataDirError::Locked { .. }))

@@ -11,7 +11,6 @@ const MEMORY_TOPICS_SHARE: u64 = 2;
 
 pub(super) fn replication_config(
     raft: &config::RaftConfig,
-    window: ByteSize,
     memory: ByteSize,
 ) -> replication::ReplicationConfig {
     let ticks = |time: Duration| {
@@ -26,7 +25,7 @@ pub(super) fn replication_config(
         election_ticks: ticks(raft.election_min),
         election_spread_ticks: ticks(raft.election_max.saturating_sub(raft.election_min)),
         append_bytes_max: raft.append_bytes_max,
-        uncommitted_bytes_max: default.uncommitted_bytes_max.max(window),
+        uncommitted_bytes_max: default.uncommitted_bytes_max.max(raft.window_bytes),
         memory_bytes_max: default.memory_bytes_max.min(memory_topics),
         ..default
     }

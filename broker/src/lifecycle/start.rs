@@ -387,7 +387,7 @@ impl Startup {
         };
         let endpoint = self.bind_endpoint(Plane::Peer, socket, |parts| {
             let sockets = Arc::clone(&self.environment.sockets);
-            PeerEndpoint::bind_with(config, self.links(), sockets, parts)
+            PeerEndpoint::bind(config, self.links(), sockets, parts)
         });
         let endpoint = endpoint.map_err(StartError::PeerListen)?;
         let node = &self.config.node;
@@ -424,17 +424,13 @@ impl Startup {
 
     /// `used`: the data directory holds replicas, and with them their votes.
     fn start_groups(&self, peers: &Peers, used: bool) -> Result<RaftGroups, StartError> {
-        let config = replication_config(
-            &self.config.raft,
-            self.config.raft_window(),
-            self.environment.memory,
-        );
+        let config = replication_config(&self.config.raft, self.environment.memory);
         let [metadata, partitions] = STATE_LOGS.map(|name| self.data.state_log(name, used));
         let metadata = self.replication(metadata, peers, Channel::METADATA);
         // The metadata is outside of the account, so that traffic never delays it.
-        let metadata = Replication::start(metadata, config.clone())?;
+        let metadata = Replication::start(metadata, config.clone(), &MemoryAccount::default())?;
         let partitions = self.replication(partitions, peers, Channel::PARTITIONS);
-        let partitions = Replication::start_within(partitions, config, &self.memory)?;
+        let partitions = Replication::start(partitions, config, &self.memory)?;
         self.data.confirm(&self.environment.storage)?;
         Ok(RaftGroups {
             metadata,
@@ -486,8 +482,8 @@ impl Startup {
         };
         let registry = Registry::new(config, environment);
         registry.set_phase(BrokerPhase::Starting);
-        registry.set_scrub_rate(self.config.scrub_bytes_per_second());
-        registry.set_table_ids(self.config.dedup_table_ids());
+        registry.set_scrub_rate(self.config.storage.scrub_bytes_per_second);
+        registry.set_table_ids(self.config.storage.dedup_table_ids);
         registry
     }
 
@@ -536,7 +532,7 @@ impl Startup {
             stop: self.stop.clone(),
         };
         let own_state = Arc::clone(&self.own_state);
-        Ok(Metadata::start_in_zone(config, self.config.zone(), own_state, environment).await?)
+        Ok(Metadata::start(config, &node.zone, own_state, environment).await?)
     }
 
     fn session_parts(&self, metadata: Metadata, partitions: Registry) -> session::ServiceParts {
@@ -582,7 +578,7 @@ impl Startup {
             timings: transport::Timings::default(),
         };
         Ok(self.bind_endpoint(Plane::Client, socket, |parts| {
-            Listener::bind_with(config, self.links(), parts)
+            Listener::bind(config, self.links(), parts)
         })?)
     }
 

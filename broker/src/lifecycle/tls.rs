@@ -47,8 +47,7 @@ pub(super) fn load_tls(
     let material = config.tls.read()?;
     let crypto = environment.crypto.clone();
     let clock = Arc::clone(&environment.clock);
-    let tls =
-        BrokerTls::load_with_rules(&material, rules, crypto, clock).map_err(BindError::from)?;
+    let tls = BrokerTls::load(&material, rules, crypto, clock).map_err(BindError::from)?;
     Ok((material, tls))
 }
 
@@ -56,7 +55,6 @@ pub(super) fn load_tls(
 ///
 /// # Errors
 /// A file cannot be read, or holds no CA.
-#[doc(hidden)]
 pub fn load_identity_rules(
     config: &Config,
     environment: &Environment,
@@ -72,7 +70,6 @@ pub fn load_identity_rules(
 ///
 /// # Errors
 /// The files of the rules cannot be used.
-#[doc(hidden)]
 pub fn identify_certificate(
     config: &Config,
     environment: &Environment,
@@ -96,7 +93,7 @@ pub(super) fn load_crl(
     material: &TlsMaterial,
     tls: &BrokerTls,
 ) -> Result<Option<LoadedCrl>, StartError> {
-    let Some(file) = config.crl_file() else {
+    let Some(file) = config.crl_file.clone() else {
         return Ok(None);
     };
     let text = file.read()?;

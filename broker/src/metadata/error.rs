@@ -7,7 +7,6 @@ use crate::replication::GroupError;
 /// A request to the metadata that was refused or that failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {detail}")]
-#[non_exhaustive]
 pub struct MetadataError {
     /// The kind of failure.
     pub code: ErrorCode,

@@ -156,12 +156,6 @@ impl Metadata {
         self.shared.leaders.leader_of(group)
     }
 
-    /// A counter that increases when the leader of any partition changes.
-    #[must_use]
-    pub fn leaders_changed(&self) -> watch::Receiver<u64> {
-        self.shared.leaders.changed()
-    }
-
     /// The cluster's status as this broker sees it.
     #[must_use]
     pub fn cluster_status(&self, request: &ClusterStatusRequest) -> ClusterStatus {
@@ -246,17 +240,6 @@ impl Metadata {
         let mut status = self.shared.proposer.group().watch();
         // The channel also closes after an orderly shutdown.
         drop(status.wait_for(|status| status.poisoned).await);
-    }
-
-    /// Resolves when this broker knows a leader of group 0, or when it knows none. Cancel safe.
-    #[doc(hidden)]
-    pub async fn leader_known(&self, known: bool) {
-        let mut status = self.shared.proposer.group().watch();
-        let reached = status.wait_for(|status| status.leader.is_some() == known);
-        if reached.await.is_err() {
-            // The broker stops.
-            std::future::pending().await
-        }
     }
 
     /// Resolves when this broker has been removed from its cluster. Cancel safe.

@@ -18,7 +18,6 @@
 mod access;
 mod balancer;
 mod brokers;
-mod compatibility;
 mod consumer_groups;
 mod copies;
 mod error;
@@ -43,7 +42,6 @@ mod tables;
 mod topics;
 mod zones;
 
-#[doc(hidden)]
 pub use balancer::planner;
 pub use brokers::reload_slot::Reload;
 pub(crate) use consumer_groups::defaults::GroupDefaults;
@@ -58,7 +56,6 @@ pub use handle::{Metadata, MetadataHealth};
 pub use history::state::HistoryEntry;
 pub(crate) use join_tokens::state::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
 pub(crate) use quorum::directory::members_from_seeds;
-#[doc(hidden)]
 pub use quotas::requests::{check_quota, check_topic_quota};
 pub(crate) use reports::cluster_status::{CERTIFICATE_SHARE, certificate_warning_s};
 pub(crate) use reports::consumers::TopicConsumers;

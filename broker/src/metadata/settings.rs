@@ -157,7 +157,6 @@ impl fmt::Debug for Environment {
 
 /// Why the metadata could not be started.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MetadataStartError {
     /// The data directory was used before, but the log of group 0 or the bootstrap file is missing.
     #[error(

@@ -51,15 +51,7 @@ impl Metadata {
     /// # Errors
     /// The log of group 0 is missing or cannot be opened, this broker is not a member, or it was
     /// stopped.
-    pub async fn start(
-        config: Config,
-        environment: Environment,
-    ) -> Result<Self, MetadataStartError> {
-        Self::start_in_zone(config, "", Arc::default(), environment).await
-    }
-
-    /// Like [`Self::start`], for a broker with a zone, and with more to report about itself.
-    pub(crate) async fn start_in_zone(
+    pub(crate) async fn start(
         config: Config,
         zone: &str,
         own_state: Arc<OwnState>,

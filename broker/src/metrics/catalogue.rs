@@ -77,7 +77,6 @@ macro_rules! catalogue {
             groups: Arc<GroupMeters>,
             pub(crate) principals: PrincipalMeters,
             /// The connections of the broker and of its gateway.
-            #[doc(hidden)]
             pub clients: ClientRegistry,
             /// The tasks that have panicked, and that nothing replaces.
             pub(crate) panicked: watch::Sender<BTreeSet<Task>>,

@@ -17,7 +17,6 @@ mod topics;
 mod trace;
 mod waits;
 
-#[doc(hidden)]
 pub use crate::metrics::busiest_task::BusiestTask;
 pub use crate::metrics::catalogue::{MetricDescription, Metrics};
 pub(crate) use crate::metrics::groups::GroupCondition;

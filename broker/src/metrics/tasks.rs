@@ -98,7 +98,6 @@ impl Metrics {
     }
 
     /// Reports the panic of a task of the gateway. `is_lasting`: no other task replaces it.
-    #[doc(hidden)]
     pub fn note_gateway_panic(&self, name: &'static str, is_lasting: bool) {
         self.note_panic(if is_lasting {
             Task::background(name)

@@ -4,7 +4,6 @@
 //! the broker as not ready.
 
 pub(crate) mod clock_skew;
-mod compatibility;
 pub(crate) mod components;
 pub(crate) mod deleted_files;
 pub(crate) mod disk;
@@ -119,21 +118,18 @@ impl Monitor {
     }
 
     /// The `[[identity]]` rules in use.
-    #[doc(hidden)]
     #[must_use]
     pub fn identity_rules(&self) -> Arc<IdentityRules> {
         Arc::clone(&self.0.trust.tls().rules().borrow())
     }
 
     /// Decides on the certificates of the gateway's callers.
-    #[doc(hidden)]
     #[must_use]
     pub fn trust(&self) -> &Trust {
         &self.0.trust
     }
 
     /// The metrics themselves, for the gateway to count in.
-    #[doc(hidden)]
     #[must_use]
     pub fn catalogue(&self) -> &Metrics {
         &self.0.metrics
@@ -141,7 +137,6 @@ impl Monitor {
 
     /// Counts a socket of the gateway among the open files until the result is dropped; `None` if
     /// there is no room for it.
-    #[doc(hidden)]
     #[must_use]
     pub fn admit_socket(&self) -> Option<Box<dyn Send + Sync>> {
         match &self.0.open_files {
@@ -157,7 +152,6 @@ impl Monitor {
     }
 
     /// Whether the metadata has been unconfirmed for longer than `limits.metadata_silence_ms_max`.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         let components = self.0.components.lock();
@@ -206,7 +200,6 @@ impl Monitor {
 
     /// The clients of each broker of the cluster; `None` for a broker that has not reported them.
     /// Must be called within a tokio runtime.
-    #[doc(hidden)]
     pub async fn clients(&self) -> BTreeMap<BrokerId, Option<PeerClients>> {
         let mut all = BTreeMap::new();
         let others = match &*self.0.components.lock() {

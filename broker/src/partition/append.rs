@@ -14,7 +14,6 @@ use crate::replication::{GroupError, Ticket};
 /// Why a batch got no receipt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {detail}")]
-#[non_exhaustive]
 pub struct AppendError {
     /// The class and kind of the failure; determines whether the batch may be in the log.
     pub code: ErrorCode,

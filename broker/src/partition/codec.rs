@@ -6,7 +6,6 @@ use quorate_protocol::internal::{FieldReader, VARINT_LEN_MAX, varint_len};
 
 /// Why the bytes of a checkpoint were refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum CodecError {
     /// The bytes end inside a field.
     #[error("the state ends within a field")]

@@ -10,7 +10,6 @@ use crate::replication::OpenError;
 
 /// Why a partition could not be opened.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PartitionOpenError {
     /// The replica existed before, and its directory is missing.
     #[error(

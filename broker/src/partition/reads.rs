@@ -16,7 +16,6 @@ use crate::replication::unreadable::is_temporary;
 
 /// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PartitionReadError {
     /// The offset is not in the log.
     #[error(

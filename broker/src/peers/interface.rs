@@ -60,9 +60,7 @@ pub enum Lane {
 
 /// A frame of the urgent lane that stands for the heartbeats of many partitions, or for their
 /// replies.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HeartbeatFrame {
     /// From the broker of the leaders.
     Heartbeat(BrokerHeartbeat),
@@ -76,7 +74,6 @@ pub trait MessageReceiver: Debug + Send + Sync {
     fn deliver(&self, from: BrokerId, messages: Vec<PeerMessage>, bytes: usize);
 
     /// Takes a broker heartbeat or its reply. Must not block.
-    #[doc(hidden)]
     fn deliver_heartbeat(&self, _from: BrokerId, _frame: HeartbeatFrame) {}
 
     /// `None` if more messages may be delivered, else a future to await before the next envelope is

@@ -34,10 +34,9 @@ mod starts;
 mod states;
 
 pub use crate::peers::handle::Peers;
-#[doc(hidden)]
-pub use crate::peers::interface::HeartbeatFrame;
 pub use crate::peers::interface::{
-    BoxFuture, Channel, Lane, MessageReceiver, PeerError, RequestHandler, SnapshotServer,
+    BoxFuture, Channel, HeartbeatFrame, Lane, MessageReceiver, PeerError, RequestHandler,
+    SnapshotServer,
 };
 pub use crate::peers::settings::{Config, Environment, Member, Timings};
 pub use crate::peers::states::{PeerState, PeerStates, Reach};

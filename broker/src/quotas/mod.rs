@@ -38,7 +38,6 @@ pub(crate) use crate::quotas::storage::{
 pub(crate) use crate::quotas::table::RATE_MIN;
 pub use crate::quotas::table::{Direction, Quota, QuotaTable};
 pub use crate::quotas::throttle::{Delay, Throttle};
-#[doc(hidden)]
 pub use crate::quotas::topic_table::owner;
 pub(crate) use crate::quotas::topic_table::{TopicQuota, TopicQuotaTable, topic_quota_name};
 pub use crate::quotas::usage::{CountedConnection, QuotaRefusal, Quotas};

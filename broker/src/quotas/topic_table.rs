@@ -52,7 +52,6 @@ fn longest_match<'a, T>(
 
 /// The entry that the bytes of a topic count towards. For a redrive topic it is that of its
 /// dead-letter topic, unless an entry was made for redrive topics.
-#[doc(hidden)]
 #[must_use]
 pub fn owner<'a, T>(
     by_pattern: &'a BTreeMap<String, T>,

@@ -179,7 +179,6 @@ impl Quotas {
     ///
     /// # Errors
     /// The principals of the quota have as many connections as it allows.
-    #[doc(hidden)]
     pub fn connect_over_http(
         self: &Arc<Self>,
         principal: &Principal,
@@ -188,7 +187,6 @@ impl Quotas {
     }
 
     /// Counts an HTTP request of a principal such as `client/billing`.
-    #[doc(hidden)]
     pub fn count_request(&self, principal: &str) {
         self.meter(principal)
             .requests

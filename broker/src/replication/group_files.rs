@@ -160,7 +160,6 @@ impl GroupFiles {
                     error: source.to_string(),
                 }));
             }
-            Err(error) => return Err(self.failed(&error)),
         }
         match self.checkpoints.remove_below(point) {
             // The next trim removes them.

@@ -110,7 +110,6 @@ impl HardStateLog {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
     use std::sync::Arc;
 
     use quorate_protocol::{LogIndex, Term};
@@ -122,7 +121,8 @@ mod tests {
     fn one_flush_saves_the_newest_queued_vote_of_each_replica() {
         let disk = Arc::new(SimulatedStorage::inline());
         let volume = Arc::clone(&disk) as Arc<dyn Storage>;
-        let open = || StateLog::open(&volume, Path::new("/state.log")).unwrap();
+        let open =
+            || StateLog::open(&volume, &std::path::PathBuf::from("/state.log").into()).unwrap();
         let (file, newest) = open();
         let states = HardStateLog::new(file, newest);
         let vote = |term| HardState {

@@ -32,19 +32,16 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Whether stored records are known to be damaged, so that another replica should lead.
-    #[doc(hidden)]
     fn is_damaged(&self) -> bool {
         false
     }
 
     /// Whether clients can reach this replica. If not, it leads only if no other replica does.
-    #[doc(hidden)]
     fn serves_clients(&self) -> bool {
         true
     }
 
     /// Takes the error of a read for another replica.
-    #[doc(hidden)]
     fn note_unreadable(&self, _error: &Halt) {}
 
     /// Bytes of memory that a proposal holds until its outcome is known.

@@ -7,7 +7,6 @@ use quorate_storage::{LogConfig, LogIdentity};
 
 /// Why a group's replica was not opened. Its files stay as they are.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// The log cannot be read.
     #[error("group {group} in {}: {source}", dir.display())]

@@ -19,7 +19,6 @@ pub trait PeerSender: Debug + Send + Sync {
 
     /// Sends a broker heartbeat or its reply, in order. Never waits; a frame that cannot be sent is
     /// dropped.
-    #[doc(hidden)]
     fn send_heartbeat(&self, _to: BrokerId, _frame: HeartbeatFrame) {}
 
     /// The longest round trip to any other broker.
@@ -28,7 +27,6 @@ pub trait PeerSender: Debug + Send + Sync {
     }
 
     /// The bytes of appends that may be in flight on a lane without overflowing it, if known.
-    #[doc(hidden)]
     fn lane_bytes(&self) -> Option<usize> {
         None
     }

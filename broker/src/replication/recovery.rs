@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::{HybridTime, LogIndex, Offset, ReplicaId, Term};
 use quorate_storage::{
-    Checkpoint, HardState, Journal, OpenedLog, Storage, create_log, log_exists, open_observed_log,
+    Checkpoint, HardState, Journal, OpenedLog, Storage, create_log, log_exists, open_committed_log,
 };
 
 use crate::replication::config::GroupSpec;
@@ -27,22 +27,11 @@ const UNSAVED: HardState = HardState {
 /// Opens a replica, creating its log if there is none. Blocks on disk I/O.
 ///
 /// `saved` is the replica's hard state in the state log, `tail_bytes_max` the limit of memory for
-/// entries that cannot be applied yet.
+/// entries that cannot be applied yet. The log first gets the entries that it lacks from `journal`.
 ///
 /// # Errors
 /// If the files cannot be read, or are not this replica's.
 pub fn recover<M: StateMachine>(
-    storage: &Arc<dyn Storage>,
-    spec: &GroupSpec,
-    saved: Option<HardState>,
-    machine: M,
-    tail_bytes_max: usize,
-) -> Result<(Recovered<M>, ReplicaFiles), OpenError> {
-    recover_with(storage, None, spec, saved, machine, tail_bytes_max)
-}
-
-/// As [`recover`], but the log first gets the entries that it lacks from the journal.
-pub(super) fn recover_with<M: StateMachine>(
     storage: &Arc<dyn Storage>,
     journal: Option<&Journal>,
     spec: &GroupSpec,
@@ -65,10 +54,8 @@ pub(super) fn recover_with<M: StateMachine>(
     let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
     let mut start = ReplayStart::new(machine, identity, committed);
     let opened = match journal {
-        Some(journal) => {
-            journal.open_observed(&spec.dir, identity, spec.log, saved, Some(&mut start))
-        }
-        None => open_observed_log(storage, &spec.dir, spec.log, committed, &mut start),
+        Some(journal) => journal.open_log(&spec.dir, identity, spec.log, saved, Some(&mut start)),
+        None => open_committed_log(storage, &spec.dir, spec.log, committed, Some(&mut start)),
     };
     let opened = opened.map_err(|error| context.storage(error))?;
 

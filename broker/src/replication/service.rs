@@ -32,7 +32,7 @@ use crate::replication::outbox::{Outbox, PeerSender};
 use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::{Recovered, ReplicaFiles};
-use crate::replication::recovery::recover_with;
+use crate::replication::recovery::recover;
 use crate::replication::replay::CHUNK_BYTES;
 use crate::replication::routes::Routes;
 use crate::replication::shard::Shard;
@@ -126,14 +126,6 @@ impl<M: StateMachine> Replication<M> {
     /// # Errors
     /// If the state log cannot be read.
     pub fn start(
-        environment: Environment,
-        config: ReplicationConfig,
-    ) -> Result<Self, StateLogOpenError> {
-        Self::start_within(environment, config, &MemoryAccount::default())
-    }
-
-    /// As [`start`](Self::start), within the broker's account of memory.
-    pub(crate) fn start_within(
         environment: Environment,
         config: ReplicationConfig,
         account: &MemoryAccount,
@@ -504,7 +496,7 @@ impl<M: StateMachine> ReplicationCore<M> {
         let tail = usize::try_from(tail).unwrap_or(usize::MAX);
         let journal = (spec.durability != Durability::Memory).then(|| self.io.journal());
         let (mut recovered, files) =
-            recover_with(&volume.storage, journal, &spec, saved, machine, tail)?;
+            recover(&volume.storage, journal, &spec, saved, machine, tail)?;
         recovered.may_have_lost = volume.may_have_lost;
         Ok((recovered, files))
     }

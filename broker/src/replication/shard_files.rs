@@ -39,7 +39,7 @@ impl ShardFiles {
         now: u64,
     ) -> Result<Self, StateLogOpenError> {
         let (log, states) =
-            StateLog::open_at(storage, location).map_err(|source| StateLogOpenError {
+            StateLog::open(storage, location).map_err(|source| StateLogOpenError {
                 path: location.path.clone(),
                 what: "state log",
                 source: Box::new(source),

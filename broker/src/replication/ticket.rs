@@ -11,7 +11,6 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// Why a request to a Raft group failed, or has an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum GroupError {
     /// Nothing was appended: another replica leads, or none.
     #[error("this replica does not lead its group in term {term}")]

@@ -25,7 +25,6 @@ const METADATA: GroupId = GroupId::new(0);
 
 /// Why nothing can be read from a directory.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SalvageError {
     /// The directory has no logs.
     #[error("{} is not the data directory of a broker; name the directory of `node.data_dir`, which has `storage.json` and `g`", .0.display())]
@@ -155,7 +154,6 @@ impl Survivor {
     }
 
     /// Whether [`Self::topology`] has every change in the log of the metadata.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_all_metadata(&self) -> bool {
         self.has_all_metadata

@@ -36,7 +36,6 @@ pub struct SurvivingReplica<'a> {
 
 /// What was read of a replica.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ReplicaSummary {
     /// The first offset that is not deleted.
     pub start: Offset,

@@ -11,7 +11,7 @@ use quorate_net::{Purpose, RevocationLists};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
-use crate::auth::{CaUsage, Certificate, IdentityRules, TrustDomain};
+use crate::auth::{CaUsage, Certificate, IdentityRules};
 use crate::clock::Clock;
 use crate::config::{IdentityRule, TlsMaterial};
 use crate::transport::identity_rules::CurrentRules;
@@ -75,17 +75,6 @@ impl BrokerTls {
     /// # Errors
     /// The certificates cannot be used.
     pub fn load(
-        material: &TlsMaterial,
-        cluster: TrustDomain,
-        crypto: Crypto,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, TlsConfigError> {
-        let rules = IdentityRules::new(cluster, Vec::new());
-        Self::load_with_rules(material, rules, crypto, clock)
-    }
-
-    /// Like [`Self::load`], with `[[identity]]` rules.
-    pub(crate) fn load_with_rules(
         material: &TlsMaterial,
         rules: IdentityRules,
         crypto: Crypto,

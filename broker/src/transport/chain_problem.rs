@@ -11,10 +11,8 @@ use thiserror::Error;
 use crate::auth::ChainLink;
 
 /// Why a certificate is refused, and what to do.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{cause}; {help}")]
-#[non_exhaustive]
 pub struct ChainProblem {
     /// A clause about the certificate.
     pub cause: String,
@@ -147,7 +145,6 @@ fn usage(chain: &[ChainLink], purpose: Purpose) -> ChainProblem {
 }
 
 /// The problem of a PEM file that does not begin with its holder's certificate.
-#[doc(hidden)]
 #[must_use]
 pub fn order_problem(pem: &[u8]) -> Option<ChainProblem> {
     let chain = quorate_pem::certificates(pem).ok()?;
@@ -160,7 +157,6 @@ pub fn order_problem(pem: &[u8]) -> Option<ChainProblem> {
 ///
 /// # Errors
 /// Why brokers refuse the certificate.
-#[doc(hidden)]
 pub fn check_client_chain(
     ca: &[u8],
     certificate: &[u8],

@@ -6,7 +6,6 @@ use thiserror::Error;
 
 /// Why a connection can no longer be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum ConnectionLost {
     /// The other side closed it.
     #[error("closed by the other side: {code} {reason}")]

@@ -40,7 +40,6 @@ pub struct EndpointParts {
 
 /// Why an endpoint cannot be opened.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum BindError {
     /// The certificates cannot be used.
     #[error(transparent)]

@@ -58,12 +58,7 @@ impl Listener {
     ///
     /// # Errors
     /// The certificates or the socket cannot be used.
-    pub fn bind(config: ListenerConfig, parts: EndpointParts) -> Result<Self, BindError> {
-        Self::bind_with(config, LinkSettings::default(), parts)
-    }
-
-    /// Like [`Self::bind`], with settings for long links.
-    pub(crate) fn bind_with(
+    pub fn bind(
         config: ListenerConfig,
         links: LinkSettings,
         parts: EndpointParts,
@@ -141,7 +136,6 @@ impl Listener {
     }
 
     /// Refuses new clients before their handshake, if they back off. Open connections stay.
-    #[doc(hidden)]
     pub fn drain(&self) {
         self.draining.cancel();
     }

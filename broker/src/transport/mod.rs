@@ -61,11 +61,9 @@ mod trust;
 mod trusted_cas;
 mod verifier;
 
-#[doc(hidden)]
 pub use quorate_net::RevocationLists;
 
 pub use crate::transport::broker_tls::BrokerTls;
-#[doc(hidden)]
 pub use crate::transport::chain_problem::{ChainProblem, check_client_chain, order_problem};
 pub use crate::transport::connection::Connection;
 pub use crate::transport::connection_lost::ConnectionLost;
@@ -78,18 +76,16 @@ pub use crate::transport::listener::{Listener, ListenerConfig};
 pub use crate::transport::peer_connection::{PeerConnection, WeakPeerConnection};
 pub(crate) use crate::transport::peer_endpoint::CertificateChanges;
 pub use crate::transport::peer_endpoint::{DialError, PeerConfig, PeerEndpoint, Traffic};
-#[doc(hidden)]
 pub use crate::transport::plane::Plane;
 pub(crate) use crate::transport::quic::PEER_BATCH_BYTES_MAX;
 pub(crate) use crate::transport::receiver::SMALL_FRAME_BYTES;
 pub use crate::transport::receiver::{FrameReceiver, ReceiveError};
 pub use crate::transport::sampler::Sampler;
 pub use crate::transport::sender::{FrameSender, SendError};
-pub(crate) use crate::transport::settings::LinkSettings;
-pub use crate::transport::settings::{Limits, Timings};
+pub use crate::transport::settings::{Limits, LinkSettings, Timings};
 pub use crate::transport::shared_connection::ConnectionStats;
 pub use crate::transport::socket::Socket;
+pub use crate::transport::source_ports::BindSocket;
 pub(crate) use crate::transport::tls::chain_validity;
 pub use crate::transport::tls::{Crypto, TlsConfigError};
-#[doc(hidden)]
 pub use crate::transport::trust::{Distrust, EXPIRY_DELAY_MAX, Trust, TrustedChain};

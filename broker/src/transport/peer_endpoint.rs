@@ -5,10 +5,10 @@
 //! peer CA and names a broker of this cluster. A dialled connection must name the broker
 //! that was dialled.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use quinn::{ConnectionError, Endpoint, TransportErrorCode};
 use quorate_net::{Cause, DialFailure, MTU_NETWORK, NameDialer, PathLimit, Unreached};
@@ -65,7 +65,6 @@ pub enum Traffic {
 
 /// Why dialling a broker failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum DialError {
     /// The address cannot be resolved, or this socket cannot send to it.
     #[error("the address {address} cannot be used: {reason}")]
@@ -83,7 +82,6 @@ pub enum DialError {
     },
     /// No address of the name has answered, and more is known than that.
     #[error("no answer from {address}: {reason}")]
-    #[non_exhaustive]
     Unreached {
         /// The configured address.
         address: String,
@@ -112,7 +110,6 @@ pub enum DialError {
     #[error(
         "a list in tls.crl_file revokes the certificate at {address}; get a new one from the CA"
     )]
-    #[non_exhaustive]
     Revoked {
         /// The resolved address.
         address: SocketAddr,
@@ -150,17 +147,12 @@ impl fmt::Debug for PeerEndpoint {
 }
 
 impl PeerEndpoint {
-    /// Listens on a bound socket, and dials only from it. Must be called within a tokio runtime.
+    /// Listens on a bound socket, and opens further ones to dial from with `sockets`. Must be
+    /// called within a tokio runtime.
     ///
     /// # Errors
     /// The certificates or the socket cannot be used.
-    pub fn bind(config: PeerConfig, parts: EndpointParts) -> Result<Self, BindError> {
-        let no_sockets = |_| Err(io::Error::other("this endpoint has only one socket"));
-        Self::bind_with(config, LinkSettings::default(), Arc::new(no_sockets), parts)
-    }
-
-    /// Like [`Self::bind`], with settings for long links, and further sockets to dial from.
-    pub(crate) fn bind_with(
+    pub fn bind(
         config: PeerConfig,
         links: LinkSettings,
         sockets: BindSocket,

@@ -24,7 +24,6 @@ pub(crate) const SMALL_FRAME_BYTES: u64 = 8 * 1024;
 
 /// Why a stream has no further frame.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum ReceiveError {
     /// A frame header is not acceptable.
     #[error(transparent)]

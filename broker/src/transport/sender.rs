@@ -28,7 +28,6 @@ const WAITING_BYTES: usize = 128;
 
 /// Why a stream takes no more frames.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum SendError {
     /// The other side stopped the stream.
     #[error("the other side stopped the stream: {code}")]

@@ -51,11 +51,11 @@ impl Limits {
 
     /// The limits of the client plane.
     pub(crate) fn of_clients(config: &config::Config) -> Self {
-        let handshakes = config.handshakes_per_second_max();
+        let handshakes = config.limits.handshakes_per_second_max;
         Self {
-            connections_per_address_max: config.connections_per_address_max(),
+            connections_per_address_max: config.limits.connections_per_address_max,
             handshakes_per_second: handshakes,
-            handshakes_burst: (handshakes * 5 / 2).max(config.connections_per_address_max()),
+            handshakes_burst: (handshakes * 5 / 2).max(config.limits.connections_per_address_max),
             ..Self::from(&config.limits)
         }
     }
@@ -92,7 +92,7 @@ impl From<&config::LimitsConfig> for Limits {
 
 /// The settings for long links.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LinkSettings {
+pub struct LinkSettings {
     pub(crate) congestion: Congestion,
     /// The receive window of one stream from another broker, in bytes.
     pub(crate) peer_window: u32,
@@ -121,8 +121,8 @@ impl Default for LinkSettings {
 impl From<&config::Config> for LinkSettings {
     fn from(config: &config::Config) -> Self {
         Self {
-            congestion: config.congestion(),
-            peer_window: u32::try_from(config.raft_window().get()).unwrap_or(u32::MAX),
+            congestion: config.limits.congestion,
+            peer_window: u32::try_from(config.raft.window_bytes.get()).unwrap_or(u32::MAX),
             round_trip_max: config.raft.election_min / 4,
         }
     }

@@ -128,7 +128,6 @@ impl fmt::Debug for SharedConnection {
 
 /// Statistics of a connection since it was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConnectionStats {
     /// Round trip.
     pub rtt: Duration,

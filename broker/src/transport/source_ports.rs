@@ -13,7 +13,7 @@ use crate::transport::runtime::TrackedRuntime;
 use crate::transport::socket::Socket;
 
 /// Binds a UDP socket.
-pub(crate) type BindSocket = Arc<dyn Fn(SocketAddr) -> io::Result<Socket> + Send + Sync>;
+pub type BindSocket = Arc<dyn Fn(SocketAddr) -> io::Result<Socket> + Send + Sync>;
 
 /// The endpoints that dial. Only that of the listener accepts connections.
 pub(crate) struct SourcePorts {

@@ -33,7 +33,6 @@ const CHAIN_BYTES_MAX: usize = 8 * 1024;
 
 /// Why the certificates of the configuration cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum TlsConfigError {
     /// A file is not the PEM it should be.
     #[error("`tls.{key}` holds no usable {what}: {reason}")]
@@ -63,14 +62,12 @@ pub enum TlsConfigError {
     },
     /// The certificate does not verify against `tls.peer_ca_file`.
     #[error("the certificate in `tls.cert_file` cannot be used: {reason}")]
-    #[non_exhaustive]
     Chain {
         /// The cause and the next step.
         reason: String,
     },
     /// A revocation list is damaged, or of a kind that is not supported.
     #[error("`tls.crl_file` cannot be used: {reason}")]
-    #[non_exhaustive]
     RevocationList {
         /// The cause and the next step.
         reason: String,
@@ -103,7 +100,6 @@ pub enum TlsConfigError {
     },
     /// The `[[identity]]` rules cannot be used, or do not accept this broker's certificate.
     #[error("{reason}")]
-    #[non_exhaustive]
     IdentityRules {
         /// The rule and the cause.
         reason: String,

@@ -33,9 +33,7 @@ const EXPIRY_GRACE: Duration = Duration::from_secs(5);
 pub const EXPIRY_DELAY_MAX: Duration = EXPIRY_GRACE.saturating_add(INTERVAL);
 
 /// A chain that is trusted.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct TrustedChain {
     /// The principal that it names.
     pub principal: Principal,
@@ -64,9 +62,7 @@ impl TrustedChain {
 }
 
 /// Why a chain is not trusted.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Distrust {
     /// The code to close its connection with.
     pub code: ErrorCode,
@@ -225,7 +221,6 @@ fn is_past_grace(until: Duration, now: Duration) -> bool {
 }
 
 /// The decisions of the client port, for the connections of the gateway.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Trust {
     tls: Arc<BrokerTls>,

@@ -9,8 +9,8 @@ use quorate_broker::auth::TrustDomain;
 use quorate_broker::clock::Clock;
 use quorate_broker::config::TlsMaterial;
 use quorate_broker::transport::{
-    BindError, BrokerTls, Connection, Crypto, EndpointParts, Limits, Listener, ListenerConfig,
-    Timings,
+    BindError, BrokerTls, Connection, Crypto, EndpointParts, Limits, LinkSettings, Listener,
+    ListenerConfig, Timings,
 };
 use quorate_protocol::ErrorCode;
 use quorate_tests::ShiftedClock;
@@ -184,7 +184,12 @@ pub(crate) fn listen(
     let shift = setup.clock_shift_days * 86_400 * 1_000_000;
     let clock: Arc<dyn Clock> = ShiftedClock::by_micros(shift);
     let cluster = TrustDomain::parse("prod").unwrap();
-    let tls = BrokerTls::load(&material, cluster, Crypto::aws_lc(), Arc::clone(&clock))?;
+    let tls = BrokerTls::load(
+        &material,
+        cluster.into(),
+        Crypto::aws_lc(),
+        Arc::clone(&clock),
+    )?;
     let config = ListenerConfig {
         tls: Arc::new(tls),
         limits: setup.limits,
@@ -197,7 +202,7 @@ pub(crate) fn listen(
         cancel: CancellationToken::new(),
         metrics: Arc::default(),
     };
-    Listener::bind(config, parts)
+    Listener::bind(config, LinkSettings::default(), parts)
 }
 
 pub(crate) async fn dial_from(

@@ -44,12 +44,8 @@ pub(crate) fn rounded_time(seconds: u64) -> String {
 }
 
 /// A cell of a table: the value, or `-` if it is unknown.
-pub(crate) fn if_known(is_known: bool, value: impl ToString) -> String {
-    if is_known {
-        value.to_string()
-    } else {
-        "-".to_owned()
-    }
+pub(crate) fn if_known(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]

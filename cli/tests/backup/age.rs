@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_copy::{
-    BackupWriter, Files, LastBatch, PartitionPoint, Point, S3Options, Store, TopicPoint,
+    BackupWriter, Files, LastBatch, Notes, PartitionPoint, Point, S3Options, Store, TopicPoint,
 };
 use quorate_protocol::{
     BatchBuilder, BatchIdentity, ClusterId, GroupId, HybridTime, Offset, PartitionId,
@@ -202,7 +202,7 @@ async fn follow(store: Store, topics: u128, batches: Range<u64>, step: u64) {
             topics: join_all(written).await,
             ..Point::default()
         };
-        writer.commit(point).await.unwrap();
+        writer.commit(point, Notes::default()).await.unwrap();
         writer.merge().await.unwrap();
     }
     writer.close().await.unwrap();

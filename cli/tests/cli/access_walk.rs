@@ -137,13 +137,12 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         return (op, request.to_bytes());
     }
     let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
-    let is_added = |zeros: &Bytes| matches!(AddedRequest::decode(op, zeros), Ok(Some(_)));
-    if let Some(zeros) = zeros.clone().find(is_added) {
-        return (op, job_body(op, &zeros, walk).unwrap_or(zeros));
-    }
     let mut decoded =
         zeros.filter_map(|zeros| Some((ClientRequest::decode(op, &zeros).ok()??, zeros)));
     let (request, zeros) = decoded.next().unwrap();
+    if let Some(body) = job_body(request.clone(), walk) {
+        return (op, body);
+    }
     let topic = Text::clipped("walk");
     let body = match request {
         ClientRequest::Metadata(r, _) => MetadataRequest {
@@ -191,33 +190,33 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
     (op, body)
 }
 
-fn job_body(op: Op, zeros: &Bytes, walk: TopicId) -> Option<Bytes> {
+fn job_body(request: ClientRequest, walk: TopicId) -> Option<Bytes> {
     let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
-    Some(match AddedRequest::decode(op, zeros).unwrap()? {
-        AddedRequest::PauseGroup(..) => PauseGroup {
+    Some(match request {
+        ClientRequest::PauseGroup(..) => PauseGroup {
             name,
             time_ms: Some(1),
         }
         .to_bytes(),
-        AddedRequest::ResumeGroup(..) => ResumeGroup { name }.to_bytes(),
-        AddedRequest::AddGroupTopic(..) => AddGroupTopic { name, topic }.to_bytes(),
-        AddedRequest::CountRemovedJobs(r, _) => CountRemovedJobs { topic, ..r }.to_bytes(),
-        AddedRequest::ListJobs(r, _) | AddedRequest::ListJobDetails(r, _) => ListJobs {
+        ClientRequest::ResumeGroup(..) => ResumeGroup { name }.to_bytes(),
+        ClientRequest::AddGroupTopic(..) => AddGroupTopic { name, topic }.to_bytes(),
+        ClientRequest::CountRemovedJobs(r, _) => CountRemovedJobs { topic, ..r }.to_bytes(),
+        ClientRequest::ListJobs(r, _) | ClientRequest::ListJobDetails(r, _) => ListJobs {
             name,
             limit: 1,
             ..r
         }
         .to_bytes(),
-        AddedRequest::AnswerDeliveries(mut r, _) => {
+        ClientRequest::AnswerDeliveries(mut r, _) => {
             r.leases.answers.group = name;
             r.leases.answers.topic = walk;
             r.mode = HoldMode::TAKE;
             r.to_bytes()
         }
-        AddedRequest::ListMemberProcesses(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
-        AddedRequest::RetryJob(r, _)
-        | AddedRequest::FinishJob(r, _)
-        | AddedRequest::ParkJob(r, _) => {
+        ClientRequest::ListMemberProcesses(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
+        ClientRequest::RetryJob(r, _)
+        | ClientRequest::FinishJob(r, _)
+        | ClientRequest::ParkJob(r, _) => {
             let at = PartitionCursor { topic, ..r.at };
             ChangeJob { name, at, ..r }.to_bytes()
         }

@@ -30,9 +30,7 @@ use crate::store::Store;
 const TOPICS_MAX: usize = 4;
 
 /// What was deleted, or would be.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Expiry {
     /// The number of points.
     pub points: u64,
@@ -156,7 +154,6 @@ impl Backup {
     ///
     /// # Errors
     /// The store cannot be written, or `backup.json` or the newest point is damaged.
-    #[doc(hidden)]
     pub async fn prune(store: Store, keep: Option<Duration>, dry_run: bool) -> Result<Expiry> {
         let backup = Self::open_for_deleting(store.without_decryption()).await?;
         let mut retention = Retention::default();
@@ -177,7 +174,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`Self::prune`], or the point is not written yet.
-    #[doc(hidden)]
     pub async fn prune_before(store: Store, point: u64, dry_run: bool) -> Result<Expiry> {
         let backup = Self::open_for_deleting(store.without_decryption()).await?;
         if point > backup.head.newest_point {

@@ -42,7 +42,6 @@ impl BackupWriter {
     ///
     /// # Errors
     /// The store cannot be read or written. The backup stays valid.
-    #[doc(hidden)]
     pub async fn merge(&mut self) -> Result<()> {
         let head = &self.backup.head;
         let topics = self.previous().into_iter().flat_map(|point| &point.topics);

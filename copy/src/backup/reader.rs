@@ -105,14 +105,12 @@ impl Backup {
     }
 
     /// The location and its options, as the arguments of a command.
-    #[doc(hidden)]
     #[must_use]
     pub fn arguments(&self) -> String {
         self.store.arguments()
     }
 
     /// Whether the records are encrypted, and are read without a key.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_opaque(&self) -> bool {
         !self.head.recipients.is_empty() && self.store.cipher().skips()
@@ -157,7 +155,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`Self::point`].
-    #[doc(hidden)]
     pub async fn point_with_notes(&self, number: u64) -> Result<(Point, Notes)> {
         let entry = fetch_from(&self.store, Series::Points, number)
             .await?
@@ -176,7 +173,6 @@ impl Backup {
     }
 
     /// Reads these points with their notes, oldest first. One error may stand for several points.
-    #[doc(hidden)]
     pub fn points_in(
         &self,
         wanted: Range<u64>,

@@ -30,7 +30,6 @@ const ATTEMPTS_MAX: u32 = 3;
 
 /// The result of [`Backup::verify`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Verification {
     /// The number of points.
     pub points: u64,
@@ -45,20 +44,15 @@ pub struct Verification {
     /// The newest point whose files are all intact.
     pub last_good: Option<Point>,
     /// The time from which on all points are intact; `None` if the newest one is not.
-    #[doc(hidden)]
     pub good_since_us: Option<u64>,
     /// What is stored with `last_good`.
-    #[doc(hidden)]
     pub notes: Notes,
     /// Set if there is damage, all points before this one are damaged, and all others intact.
-    #[doc(hidden)]
     pub first_good: Option<u64>,
     /// The topics that only points before `first_good` have, by the last point that has them
     /// intact.
-    #[doc(hidden)]
     pub last_copies: BTreeMap<u64, Vec<String>>,
     /// The topics of which the newest point needs a damaged file.
-    #[doc(hidden)]
     pub damaged_topics: Vec<String>,
 }
 

@@ -97,7 +97,6 @@ impl BackupWriter {
     ///
     /// # Errors
     /// The store cannot be written.
-    #[doc(hidden)]
     pub async fn bind_blocks(&mut self) -> Result<()> {
         if self.backup.store.cipher().encrypts() {
             self.raise_format(BOUND_VERSION).await?;
@@ -156,20 +155,11 @@ impl BackupWriter {
         Ok((number > 0).then_some(number))
     }
 
-    /// Numbers a point whose topics are written, and stores it.
+    /// Numbers a point whose topics are written, and stores it with its notes.
     ///
     /// # Errors
     /// The store cannot be written. [`Self::reload`] finds out whether the point exists.
-    pub async fn commit(&mut self, point: Point) -> Result<&Point> {
-        self.commit_with(point, Notes::default()).await
-    }
-
-    /// Like [`Self::commit`], with what is stored beside the point.
-    ///
-    /// # Errors
-    /// As for [`Self::commit`].
-    #[doc(hidden)]
-    pub async fn commit_with(&mut self, mut point: Point, mut notes: Notes) -> Result<&Point> {
+    pub async fn commit(&mut self, mut point: Point, mut notes: Notes) -> Result<&Point> {
         notes.unused_file = Box::pin(self.unused_after(&point)).await?;
         let stored = self.backup.store.get(HEAD).await?;
         self.follow(stored.and_then(|bytes| Head::decode(&bytes).ok()).as_ref())?;
@@ -267,7 +257,6 @@ impl BackupWriter {
     ///
     /// # Errors
     /// The store cannot be read, or has lost `backup.json`. [`Self::reload`] repairs that.
-    #[doc(hidden)]
     pub async fn check(&mut self) -> Result<()> {
         self.unchecked = true;
         let found = Backup::find(self.backup.store.clone()).await?;

@@ -273,7 +273,6 @@ impl TargetCluster {
     ///
     /// # Errors
     /// The cluster does not answer.
-    #[doc(hidden)]
     pub async fn mark_complete(&self, copies: &[TopicId], until_us: u64) -> Result<()> {
         let too_old = [
             ErrorCode::FEATURE_NOT_FINALIZED,

@@ -46,7 +46,6 @@ pub struct Mirror {
 
 /// The result of a round.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct MirrorRound {
     /// When the round began, by the clock of the source, in microseconds since 1970.
     pub began_us: u64,
@@ -66,7 +65,6 @@ pub struct MirrorRound {
     pub has_chosen: bool,
     /// The round has written nothing, because an adoption would change groups, or widen rules or
     /// quotas of the target. `lacks` lists these changes.
-    #[doc(hidden)]
     pub needs_confirmation: bool,
 }
 
@@ -136,7 +134,6 @@ impl Mirror {
     }
 
     /// Lets later rounds make the changes that an adoption has listed.
-    #[doc(hidden)]
     pub const fn confirm(&mut self) {
         self.is_confirmed = true;
     }

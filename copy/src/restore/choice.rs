@@ -85,7 +85,6 @@ impl Backup {
     ///
     /// # Errors
     /// The store cannot be read.
-    #[doc(hidden)]
     pub async fn has_expired(&self, time: RestoreTime) -> Result<bool> {
         let Some(now) = self.after_expiry().await? else {
             return Ok(false);
@@ -404,7 +403,7 @@ mod tests {
                 topics: vec![topic],
                 ..Point::default()
             };
-            writer.commit(point).await.unwrap();
+            writer.commit(point, Notes::default()).await.unwrap();
         }
         writer.close().await.unwrap();
         Backup::open(store).await.unwrap()

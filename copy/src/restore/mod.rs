@@ -33,14 +33,12 @@ impl RestorePlan {
     }
 
     /// The revocations that [`Self::write`] adds to those of the target.
-    #[doc(hidden)]
     #[must_use]
     pub fn revocations(&self) -> &[RevocationPoint] {
         &self.access.revocations
     }
 
     /// Whether the target may have read-only topics of this plan.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_begun(&self) -> bool {
         self.has_begun

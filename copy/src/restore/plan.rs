@@ -19,7 +19,6 @@ use crate::restore::choice::{ChosenPoints, Offer, RestoreTime};
 
 /// What is to be restored.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RestoreOptions {
     /// The topics; `None` for the whole cluster, with all groups and its rules.
     pub topics: Option<TopicPatterns>,
@@ -34,13 +33,11 @@ pub struct RestoreOptions {
     /// Leave out the topics that the target has.
     pub skip_existing: bool,
     /// Leave out all groups and their positions.
-    #[doc(hidden)]
     pub skip_groups: bool,
 }
 
 /// What a restore writes, and after the writing what it has written.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RestorePlan {
     /// The topics, ordered by name.
     pub topics: Vec<PlannedTopic>,
@@ -58,7 +55,6 @@ pub struct RestorePlan {
 
 /// One topic of a restore.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PlannedTopic {
     /// The name in the target.
     pub name: String,

@@ -123,18 +123,6 @@ impl SourceCluster {
         Ok(Completeness::of(&census, held, reasons))
     }
 
-    /// Removes the topics that are incomplete because they were deleted during the round.
-    ///
-    /// # Errors
-    /// The cluster does not answer.
-    pub async fn drop_deleted(&self, point: &mut Point) -> Result<()> {
-        if !point.lacks().is_empty() {
-            let exists = self.existence().await?;
-            point.topics.retain(|topic| exists(topic.id));
-        }
-        Ok(())
-    }
-
     /// If topics were chosen, removes the groups without a position in them. A group that begins at
     /// its creation stays, because it would miss records if a member had to create it again.
     pub(crate) fn drop_unrelated_groups(&self, point: &mut Point) {

@@ -106,14 +106,12 @@ impl Store {
     ///
     /// # Errors
     /// There are no recipients or too many, or only some of them are post-quantum.
-    #[doc(hidden)]
     pub fn with_recipients(mut self, recipients: Vec<AgeRecipient>) -> Result<Self> {
         self.cipher.encrypt_for(recipients)?;
         Ok(self)
     }
 
     /// The same store, whose encrypted files are read with these keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_identities(mut self, identities: Vec<AgeIdentity>) -> Self {
         self.cipher.decrypt_with(identities);
@@ -122,7 +120,6 @@ impl Store {
 
     /// The same store, for work that needs neither records nor rules, and therefore no private key.
     /// The points of an encrypted backup then lack their rules and the settings of their groups.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_decryption(mut self) -> Self {
         self.cipher.skips = true;
@@ -138,7 +135,6 @@ impl Store {
     }
 
     /// The same store, with one more option that the commands in its messages have.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_option(mut self, name: &str, value: Option<&str>) -> Self {
         let value = value.map(|value| format!(" {}", shell_word(value)));
@@ -147,7 +143,6 @@ impl Store {
     }
 
     /// The location and its options, as the arguments of a command.
-    #[doc(hidden)]
     #[must_use]
     pub fn arguments(&self) -> String {
         shell_word(&self.location) + &self.options
@@ -163,7 +158,6 @@ impl Store {
     }
 
     /// The absolute path, if the store is a directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn local_path(&self) -> Option<PathBuf> {
         match &self.backend {

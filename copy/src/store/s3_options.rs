@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 /// How to reach an S3-compatible store.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct S3Options {
     /// The URL of the server; `None` for Amazon S3.
     pub endpoint: Option<String>,
@@ -17,16 +16,13 @@ pub struct S3Options {
     /// Without keys, ask the instance metadata service for those of the machine's role.
     pub instance_role: bool,
     /// The URL of the instance metadata service; `None` for Amazon's.
-    #[doc(hidden)]
     pub metadata_endpoint: Option<String>,
     /// A source of keys that takes precedence over `keys` and `instance_role`.
-    #[doc(hidden)]
     pub credentials: Option<S3Credentials>,
 }
 
 /// A source of keys that may change while a command runs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum S3Credentials {
     /// A profile of the AWS command line. It also gives the default region and endpoint.
     Profile {

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use quorate_copy::Notes;
+
 use crate::sample::{add, contents, data_file, round, verify, writer};
 
 #[tokio::test]
@@ -53,7 +55,7 @@ async fn intact_file_of_another_history_is_damage() {
     let mut second = writer(other.path()).await;
     for end in [1, 2] {
         let point = round(&second, 0, end, 11).await;
-        second.commit(point).await.unwrap();
+        second.commit(point, Notes::default()).await.unwrap();
     }
     for number in [1, 0] {
         fs::copy(
@@ -71,7 +73,7 @@ async fn point_that_names_records_without_files_is_damage() {
     let mut writer = writer(dir.path()).await;
     let mut point = round(&writer, 0, 2, 10).await;
     point.topics[0].partitions[0].end = quorate_protocol::Offset::new(3);
-    writer.commit(point).await.unwrap();
+    writer.commit(point, Notes::default()).await.unwrap();
     let found = verify(dir.path()).await.unwrap();
     assert!(found.damage[0].contains("orders/0"), "{:?}", found.damage);
 }
@@ -92,7 +94,7 @@ async fn problems_beyond_a_hundred_are_counted() {
     let mut writer = writer(dir.path()).await;
     let mut point = round(&writer, 0, 1, 10).await;
     point.topics[0].files.next += 101;
-    writer.commit(point).await.unwrap();
+    writer.commit(point, Notes::default()).await.unwrap();
     let found = verify(dir.path()).await.unwrap();
     assert_eq!((found.damage.len(), found.damaged), (100, 101));
 }

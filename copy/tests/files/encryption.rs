@@ -4,7 +4,9 @@ use std::iter::{empty, once};
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use quorate_copy::{Backup, BackupWriter, CopyProgress, Error, PositionPoint, Store, Verification};
+use quorate_copy::{
+    Backup, BackupWriter, CopyProgress, Error, Notes, PositionPoint, Store, Verification,
+};
 use quorate_protocol::internal::hex;
 use quorate_protocol::{GroupPosition, Offset, ParkedReason, PartitionId};
 
@@ -49,7 +51,7 @@ async fn store_sees_no_record_key_or_rule() {
     );
     let positions = &mut point.topics[0].partitions[0].positions;
     positions.push(PositionPoint::of("jobs".to_owned(), &position));
-    let point = writer.commit(point).await.unwrap();
+    let point = writer.commit(point, Notes::default()).await.unwrap();
     assert_eq!(verify(dir.path()).await.last_good.as_ref(), Some(point));
     for (name, bytes) in contents(dir.path()) {
         let text = String::from_utf8_lossy(&bytes);
@@ -267,7 +269,7 @@ async fn backups_of_version_0_4_are_pruned_and_continued() {
         orders.partitions[0].end = Offset::new(5);
         files.finish(orders).await.unwrap();
         assert_eq!((orders.files.first, orders.files.next), (0, 2));
-        writer.commit(point).await.unwrap();
+        writer.commit(point, Notes::default()).await.unwrap();
         let found = verify(dir.path()).await;
         assert_eq!((found.points, found.damaged), (4, 0), "{found:?}");
     }

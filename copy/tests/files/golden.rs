@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use quorate_copy::{
-    AccessPoint, Backup, GroupPoint, Point, PositionPoint, QuotaPoint, RevocationPoint, RulePoint,
-    Store,
+    AccessPoint, Backup, GroupPoint, Notes, Point, PositionPoint, QuotaPoint, RevocationPoint,
+    RulePoint, Store,
 };
 use quorate_protocol::Offset;
 
@@ -59,7 +59,7 @@ async fn golden_backup_of_format_1_is_read_and_written() {
     let mut writer = writer(dir.path()).await;
     add(&mut writer, &[(0, 2)]).await;
     let point = with_every_field(round(&writer, 3, 5, 10).await);
-    let point = writer.commit(point).await.unwrap();
+    let point = writer.commit(point, Notes::default()).await.unwrap();
     let found = verify(&golden).await.unwrap();
     assert_eq!((found.points, found.files, found.damaged), (2, 2, 0));
     assert_eq!(found.last_good.as_ref(), Some(point));

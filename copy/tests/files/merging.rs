@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use quorate_copy::{Backup, BackupWriter, Expiry, Point, Store};
+use quorate_copy::{Backup, BackupWriter, Expiry, Notes, Point, Store};
 
 use crate::sample::{TOPIC, add, contents, data_file, verify, writer};
 
@@ -56,7 +56,10 @@ async fn merging_keeps_each_point_also_for_an_earlier_reader() {
     let found = verify(dir.path()).await.unwrap();
     assert_eq!((found.points, found.files, found.damaged), (22, 22, 0));
     // The topic is left out once, and its next chain begins after the merged numbers.
-    writer.commit(Point::default()).await.unwrap();
+    writer
+        .commit(Point::default(), Notes::default())
+        .await
+        .unwrap();
     grow(&mut writer, 23..=23).await;
     assert_eq!(writer.previous().unwrap().topics[0].files.chain, 22);
     assert_eq!(writer.expire(99).await.unwrap(), 23);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_copy::{Backup, CopyProgress, Point, Store};
+use quorate_copy::{Backup, CopyProgress, Notes, Point, Store};
 use quorate_protocol::TopicId;
 
 use crate::merging::{grow, prune};
@@ -45,7 +45,7 @@ async fn point_from_the_future_neither_ages_nor_keeps_others() {
         let mut point = round(&writer, 0, end, 10).await;
         point.time_us = finished_us;
         point.finished_us = finished_us;
-        writer.commit(point).await.unwrap();
+        writer.commit(point, Notes::default()).await.unwrap();
     };
     for finished_us in [
         now_us - 2 * hour_us,
@@ -79,7 +79,7 @@ async fn files_are_followed_beyond_one_window_of_points() {
     wide.files = Default::default();
     wide.partitions = vec![Default::default(); 65_536];
     point.topics.push(wide);
-    writer.commit(point).await.unwrap();
+    writer.commit(point, Notes::default()).await.unwrap();
     grow(&mut writer, 2..=2).await;
     let found = verify(dir.path()).await.unwrap();
     assert_eq!((found.files, found.damaged), (2, 0));
@@ -117,9 +117,12 @@ async fn number_of_a_deleted_file_is_not_used_again() {
         let mut first = writer(dir.path()).await;
         let point = round(&first, 0, 2, 2 << 20).await;
         if is_named {
-            first.commit(point).await.unwrap();
+            first.commit(point, Notes::default()).await.unwrap();
         }
-        first.commit(Point::default()).await.unwrap();
+        first
+            .commit(Point::default(), Notes::default())
+            .await
+            .unwrap();
         first.expire(99).await.unwrap();
         assert!(!data_file(dir.path(), 1).exists());
         drop(first);
@@ -133,10 +136,13 @@ async fn number_of_a_deleted_file_is_not_used_again() {
 async fn files_of_a_running_round_are_no_leftovers() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer(dir.path()).await;
-    writer.commit(Point::default()).await.unwrap();
+    writer
+        .commit(Point::default(), Notes::default())
+        .await
+        .unwrap();
     let point = round(&writer, 0, 1, 10).await;
     assert_eq!(prune(dir.path(), Some(0), false).await.files, 0);
-    writer.commit(point).await.unwrap();
+    writer.commit(point, Notes::default()).await.unwrap();
     assert_eq!(verify(dir.path()).await.unwrap().damaged, 0);
 }
 

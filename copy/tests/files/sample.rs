@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use quorate_copy::{
-    Backup, BackupWriter, CopyProgress, Files, LastBatch, PartitionPoint, Point, Store, TopicPoint,
-    Verification,
+    Backup, BackupWriter, CopyProgress, Files, LastBatch, Notes, PartitionPoint, Point, Store,
+    TopicPoint, Verification,
 };
 use quorate_protocol::{
     AckLevel, BatchBuilder, BatchIdentity, ClusterId, GroupId, HybridTime, MessageId, Offset,
@@ -96,7 +96,10 @@ pub(crate) async fn round(writer: &BackupWriter, start: u64, end: u64, size: usi
 pub(crate) async fn add(writer: &mut BackupWriter, ranges: &[(u64, u64)]) {
     for (start, end) in ranges {
         let point = round(writer, *start, *end, 10).await;
-        writer.commit(point).await.expect("a point");
+        writer
+            .commit(point, Notes::default())
+            .await
+            .expect("a point");
     }
 }
 

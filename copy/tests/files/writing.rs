@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use quorate_copy::{BackupWriter, Point, Store};
+use quorate_copy::{BackupWriter, Notes, Point, Store};
 use quorate_protocol::ClusterId;
 
 use crate::sample::{CLUSTER, TOPIC, add, contents, data_file, round, verify, writer};
@@ -65,7 +65,7 @@ async fn batches_beyond_the_size_of_a_file_go_to_the_next() {
     let mut writer = writer(dir.path()).await;
     let point = round(&writer, 0, 2, 2 << 20).await;
     assert_eq!(point.topics[0].files.next, 2);
-    writer.commit(point).await.unwrap();
+    writer.commit(point, Notes::default()).await.unwrap();
     assert_eq!(verify(dir.path()).await.unwrap().damaged, 0);
     let mode = data_file(dir.path(), 0).metadata().unwrap().permissions();
     assert_eq!(mode.mode() & 0o077, 0);
@@ -91,7 +91,10 @@ async fn existing_point_is_never_overwritten() {
     add(&mut writer, &[(0, 1)]).await;
     let path = dir.path().join("points/000000000002.json");
     std::fs::write(&path, "theirs").unwrap();
-    let refusal = writer.commit(Point::default()).await.unwrap_err();
+    let refusal = writer
+        .commit(Point::default(), Notes::default())
+        .await
+        .unwrap_err();
     assert!(refusal.to_string().contains("another process writes"));
     assert_eq!(std::fs::read(path).unwrap(), b"theirs");
 }
@@ -110,7 +113,10 @@ async fn expiry_keeps_exactly_what_the_remaining_points_need() {
         );
         assert_eq!(contents(dir.path()).len() as u64, 1 + points + files);
     }
-    writer.commit(Point::default()).await.unwrap();
+    writer
+        .commit(Point::default(), Notes::default())
+        .await
+        .unwrap();
     writer.expire(99).await.unwrap();
     assert_eq!(
         contents(dir.path()).len(),
@@ -124,7 +130,10 @@ async fn topic_that_returns_survives_the_expiry_of_its_old_files() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer(dir.path()).await;
     add(&mut writer, &[(0, 10)]).await;
-    writer.commit(Point::default()).await.unwrap();
+    writer
+        .commit(Point::default(), Notes::default())
+        .await
+        .unwrap();
     add(&mut writer, &[(0, 20)]).await;
     assert_eq!(writer.expire(99).await.unwrap(), 2);
     let found = verify(dir.path()).await.unwrap();

@@ -24,10 +24,8 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 const COORDINATE_BYTES: usize = 32;
 
 /// Why a key file cannot be used.
-#[doc(hidden)]
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error("cannot use `gateway.jwt.keys_file` {}: {reason}", path.display())]
-#[non_exhaustive]
 pub struct JwtKeysError {
     path: PathBuf,
     reason: String,
@@ -65,7 +63,6 @@ pub(super) fn load(path: &Path) -> Result<KeySet, JwtKeysError> {
 ///
 /// # Errors
 /// The file cannot be read, or it has no usable key for RS256 or ES256.
-#[doc(hidden)]
 pub fn check_jwt_keys(path: &Path) -> Result<Vec<String>, JwtKeysError> {
     load(path).map(|set| set.skipped)
 }

@@ -22,7 +22,6 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a token file cannot be used.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum TokensError {
     /// The file cannot be read, or other users can access it.
     #[error("cannot use `gateway.tokens_file` {}: {source}", path.display())]

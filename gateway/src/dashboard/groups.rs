@@ -97,14 +97,14 @@ async fn query(admin: Admin) -> Result<GroupLines, Error> {
     } = GroupListView::from(&admin.partial_groups().await?);
     let mut groups: Vec<GroupLine> = groups.into_iter().map(GroupLine::from).collect();
     let mut furthest: Vec<&mut GroupLine> = groups.iter_mut().collect();
-    furthest.sort_by_key(|line| Reverse(line.listed.group.lag));
+    furthest.sort_by_key(|line| Reverse(line.listed.lag));
     let mut partitions = 0;
     for line in furthest.into_iter().take(DESCRIBED_MAX) {
         // Each description would wait for the missing leaders.
         if partitions > PARTITIONS_MAX || incomplete.is_some() {
             break;
         }
-        match admin.partial_group(&line.listed.group.name).await {
+        match admin.partial_group(&line.listed.name).await {
             Ok(group) => {
                 partitions += group.found.partitions.len();
                 line.describe(&group.found);

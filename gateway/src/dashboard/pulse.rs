@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
 use axum::{Extension, Json};
 use quorate::Error;
-use quorate_json::{TopicView, ZonedClusterView};
+use quorate_json::{ClusterView, TopicView};
 use quorate_protocol::Permission;
 use serde::Serialize;
 
@@ -32,7 +32,7 @@ struct PulseResponse<'a> {
     caller: CallerPermissions<'a>,
     cluster_name: &'a str,
     /// `None` without the right `monitor`.
-    cluster: Option<&'a ZonedClusterView>,
+    cluster: Option<&'a ClusterView>,
     topics: Vec<TopicLine<'a>>,
     rates: ChartSample,
     /// The time of the newest sample in `/dashboard/charts`.
@@ -72,7 +72,7 @@ const OFFERED: [(&str, Permission); 7] = [
 ];
 
 pub(super) fn routes() -> Routes {
-    let last = Arc::<Snapshot<ZonedClusterView>>::default();
+    let last = Arc::<Snapshot<ClusterView>>::default();
     let pulse =
         async move |State(app): State<App>,
                     Extension(recorder): Extension<Arc<ActivityRecorder>>,
@@ -89,7 +89,7 @@ async fn pulse(
     app: &App,
     caller: &Caller,
     recorder: &ActivityRecorder,
-    last: &Snapshot<ZonedClusterView>,
+    last: &Snapshot<ClusterView>,
 ) -> Result<Response, Problem> {
     let may = |permission| app.host().check(caller, permission, None).is_ok();
     let viewer = Viewer::new(app, caller);
@@ -130,12 +130,12 @@ async fn pulse(
     Ok(Json(pulse).into_response())
 }
 
-async fn query_cluster(app: &App) -> Result<ZonedClusterView, Error> {
+async fn query_cluster(app: &App) -> Result<ClusterView, Error> {
     let admin = app.unrestricted_client().admin();
     let status = admin.cluster_status().await?;
     let partitions = match status.partitions.total {
         0..=LISTED_MAX => admin.cluster_partitions().await?,
         _ => Vec::new(),
     };
-    Ok(ZonedClusterView::new(&status, &partitions))
+    Ok(ClusterView::new(&status, &partitions))
 }

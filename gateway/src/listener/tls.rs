@@ -23,7 +23,6 @@ use crate::listener::certificate_names::CertificateNames;
 
 /// Why the certificates or the key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum TlsConfigError {
     /// A file does not hold the PEM text it should.
     #[error("`{key}` holds no usable {what}: {reason}")]

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use quorate::ClientQuery;
-use quorate_json::{ClientListView, ZonedClusterView};
+use quorate_json::{ClientListView, ClusterView};
 use quorate_protocol::rpc;
 use serde::Deserialize;
 
@@ -26,14 +26,11 @@ pub(super) fn routes() -> Routes {
 /// Returns the state of brokers and partitions, and alarms.
 ///
 /// * status 200: The cluster as this broker sees it.
-async fn cluster(
-    State(app): State<App>,
-    caller: Caller,
-) -> Result<Json<ZonedClusterView>, Problem> {
+async fn cluster(State(app): State<App>, caller: Caller) -> Result<Json<ClusterView>, Problem> {
     let admin = app.admin_for(&caller);
     let status = admin.cluster_status().await?;
     let partitions = admin.cluster_partitions().await?;
-    Ok(Json(ZonedClusterView::new(&status, &partitions)))
+    Ok(Json(ClusterView::new(&status, &partitions)))
 }
 
 #[derive(Deserialize)]

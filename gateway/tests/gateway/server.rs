@@ -1,7 +1,9 @@
 //! A broker with real certificates and its gateway, for tests. Both have the threads of a host
 //! with four cores; the tests of the command cover a gateway with one thread.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +12,13 @@ use quorate_broker::Broker;
 use quorate_broker::auth::{AccessRules, Certificate, Principal, TrustDomain};
 use quorate_broker::quotas::{Direction, Quotas, Throttle};
 use quorate_gateway::{
-    AccessChange, Caller, CountersFuture, Gateway, Health, Host, Limits, Operation, OverQuota,
-    QuotaConnection, QuotaTurns,
+    AccessChange, Caller, ClientsFuture, CountersFuture, Gateway, Health, Host, JwtClaims,
+    JwtSettings, Limits, OverQuota, QuotaConnection, QuotaTurns, StoreFuture, TunnelHost,
 };
+use quorate_net::RevocationLists;
+use quorate_net::clients::ClientRegistry;
 use quorate_net::memory::MemoryAccount;
+use quorate_protocol::{Access, Permission};
 use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker, with_long_timeouts};
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -212,7 +217,7 @@ impl Host for TestHost {
     fn check(
         &self,
         caller: &Caller,
-        operation: Operation,
+        operation: Permission,
         topic: Option<&str>,
     ) -> Result<(), String> {
         if caller.principal() == "client/stranger" && topic.is_some() {
@@ -226,6 +231,145 @@ impl Host for TestHost {
     fn access_changed(&self) -> AccessChange {
         AccessChange::new(std::future::pending())
     }
+
+    fn identify_chain(&self, chain: &[Vec<u8>]) -> Result<Caller, String> {
+        self.identify(chain.first().ok_or("the chain has no certificate")?)
+    }
+
+    fn identity_version(&self) -> u64 {
+        0
+    }
+
+    fn stored_token(&self, _hash: &str) -> Option<Caller> {
+        None
+    }
+
+    fn use_login_link<'a>(&'a self, _hash: &'a str) -> StoreFuture<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn end_login<'a>(&'a self, _login: &'a str, _expires: Duration) -> StoreFuture<'a, ()> {
+        Box::pin(async { Err("this host stores no logouts".to_owned()) })
+    }
+
+    fn login_has_ended(&self, _login: &str) -> bool {
+        false
+    }
+
+    fn has_login(&self, _link: &str) -> bool {
+        true
+    }
+
+    fn remove_login<'a>(&'a self, _link: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn time_task(
+        &self,
+        task: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        task
+    }
+
+    fn note_panic(&self, task: &'static str, is_lasting: bool) {
+        tracing::error!(task, is_lasting, "a task panicked; see standard error");
+    }
+
+    fn jwt_settings(&self) -> Option<JwtSettings> {
+        None
+    }
+
+    fn identify_jwt(&self, _claims: &JwtClaims) -> Result<Caller, String> {
+        Err("this host maps no claims to principals".to_owned())
+    }
+
+    fn check_revocation(&self, _caller: &Caller) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn authorize(&self, caller: &Caller, _action: &str, access: Access<'_>) -> Result<(), String> {
+        let (permission, topic) = match access {
+            Access {
+                permission: Permission::DescribeGroup,
+                ..
+            } => (Permission::DescribeCluster, None),
+            Access {
+                permission: Permission::ManageGroup,
+                topic: None,
+                group: Some(_),
+            } => (Permission::ManageGroup, Some("*")),
+            Access {
+                permission: Permission::Connect,
+                ..
+            } => (Permission::Describe, None),
+            Access {
+                permission, topic, ..
+            } => (permission, topic),
+        };
+        self.check(caller, permission, topic)
+    }
+
+    fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String> {
+        self.authorize(caller, access.permission.name(), access)
+    }
+
+    fn brokers_know_callers(&self) -> bool {
+        false
+    }
+
+    fn confirm_current(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn why_cut_off(&self) -> Option<String> {
+        None
+    }
+
+    fn rules_version(&self) -> u64 {
+        0
+    }
+
+    fn cannot_reach(&self, _topic: &str) -> bool {
+        false
+    }
+
+    fn reason_to_move(&self, _topics: &[&str]) -> Option<String> {
+        None
+    }
+
+    fn revocation_lists(&self) -> RevocationLists {
+        RevocationLists::default()
+    }
+
+    fn admit_socket(&self) -> Option<Box<dyn Send + Sync>> {
+        Some(Box::new(()))
+    }
+
+    fn asks_for_certificates(&self) -> bool {
+        true
+    }
+
+    fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {
+        None
+    }
+
+    fn was_in_sync(&self) -> bool {
+        true
+    }
+
+    fn clients(&self) -> ClientsFuture<'_> {
+        Box::pin(async { BTreeMap::new() })
+    }
+
+    fn client_registry(&self) -> ClientRegistry {
+        ClientRegistry::default()
+    }
+
+    fn count_request(&self, _caller: &Caller) {}
+
+    fn count_error(&self, _status: u16, _is_token_refused: bool) {}
+
+    fn count_publish_error(&self, _status: u16) {}
 
     fn health(&self) -> Health {
         Health {

@@ -8,7 +8,6 @@ const TEXTS_MAX: usize = 20;
 
 /// What clients are promised. The default is a cluster with faults.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct CallPromises {
     /// Whether brokers are disturbed by planned work only, so that no call may run out of time.
     pub planned: bool,
@@ -18,7 +17,6 @@ pub struct CallPromises {
 
 /// Why a call has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CallFailure {
     /// Its time was over, after errors that permit a retry.
     TimedOut,
@@ -28,7 +26,6 @@ pub enum CallFailure {
 
 /// What all clients of one kind have noticed.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct CallCounts {
     /// The messages, pages or jobs that they have completed.
     pub completed: u64,
@@ -45,7 +42,6 @@ pub struct CallCounts {
 
 /// The calls of all clients, by the name of their kind. Times count from the start of the test.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct CallChecker {
     promises: CallPromises,
     kinds: BTreeMap<&'static str, CallCounts>,

@@ -4,7 +4,6 @@ use crate::number_set::NumberSet;
 
 /// The deliveries of messages that their producer has numbered in the order of sending.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct DeliveryCounter {
     delivered: NumberSet,
     /// By partition: the highest delivered number plus 1.

@@ -28,7 +28,6 @@ pub trait RecordLease {
 /// What a group and its environment promise. The default is a work queue with faults, and without a
 /// limit of attempts.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct GroupPromises {
     /// `group.order`.
     pub order: GroupOrder,
@@ -53,7 +52,6 @@ impl Default for GroupPromises {
 
 /// A record as one member has got it.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct MemberRecord<'a> {
     /// The name of the member. The member counts as alive as long as this `Arc` exists.
     pub member: &'a Arc<str>,
@@ -81,7 +79,6 @@ impl<'a> MemberRecord<'a> {
 /// The history of all records of one group. A violation is a text that begins with the label of the
 /// guarantee.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct GroupChecker<Lease> {
     promises: GroupPromises,
     records: BTreeMap<RecordId, RecordHistory>,
@@ -116,7 +113,6 @@ struct RecordHistory {
 
 /// An acknowledgement that may be confirmed later.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Acknowledged {
     id: RecordId,
     /// How often the record was delivered before; `None` if the session of its member may have

@@ -13,7 +13,6 @@ const NOTICE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// One time that a worker has started a job. All times are by one clock.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct JobRun {
     /// The job.
     pub job: RecordId,
@@ -67,7 +66,6 @@ impl RecordLease for &JobRun {
 
 /// The result of [`check_jobs`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct JobVerdict {
     /// The jobs that a worker has finished.
     pub finished: u64,

@@ -20,16 +20,11 @@ mod jobs;
 mod number_set;
 mod verdict;
 
-#[doc(hidden)]
 pub use calls::{CallChecker, CallCounts, CallFailure, CallPromises};
 pub use check::{KeptOffsets, check};
-#[doc(hidden)]
 pub use deliveries::DeliveryCounter;
-#[doc(hidden)]
 pub use group::{Acknowledged, GroupChecker, GroupPromises, MemberRecord, RecordId, RecordLease};
 pub use history::{Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition};
-#[doc(hidden)]
 pub use jobs::{JobRun, JobVerdict, check_jobs};
-#[doc(hidden)]
 pub use number_set::NumberSet;
 pub use verdict::{Rule, Verdict};

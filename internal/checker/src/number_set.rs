@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// serialized as its ranges.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<(Offset, Offset)>", into = "Vec<(Offset, Offset)>")]
-#[non_exhaustive]
 pub struct NumberSet {
     /// The last added numbers that follow each other. None of them is in `rest`.
     growing: Range<u64>,

@@ -8,11 +8,12 @@ use quorate::{
 use serde::Serialize;
 
 use crate::time::seconds;
+use crate::zones::ZoneView;
 
-/// The status of a cluster, without its zones.
+/// The output of `quorate cluster status --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ClusterView<Broker = BrokerView> {
+pub struct ClusterView {
     /// Its name.
     pub cluster: String,
     /// The feature level in use.
@@ -21,7 +22,7 @@ pub struct ClusterView<Broker = BrokerView> {
     #[cfg_attr(feature = "schema", schemars(extend("enum" = ["ok", "degraded", "down"])))]
     pub health: &'static str,
     /// The brokers.
-    pub brokers: Vec<Broker>,
+    pub brokers: Vec<BrokerView>,
     /// The Raft group of the metadata.
     pub metadata: MetadataView,
     /// Partition counts.
@@ -30,10 +31,17 @@ pub struct ClusterView<Broker = BrokerView> {
     pub alarms: Vec<AlarmView>,
     /// The status of each partition.
     pub partition_list: Vec<PartitionHealthView>,
+    /// The zones; empty if no broker has one.
+    pub zones: Vec<ZoneView>,
+    /// Whether the metadata and all partitions keep a majority after the loss of any one zone; null
+    /// if no broker has a zone.
+    pub survives_zone_loss: Option<bool>,
+    /// Whether the balancer is paused.
+    pub balancer_paused: bool,
 }
 
 /// One broker.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BrokerView {
     /// Its id.
@@ -54,19 +62,25 @@ pub struct BrokerView {
     /// Number of replicas that it stores.
     pub replicas: u32,
     /// Microseconds by which its clock is ahead of the answering broker's clock. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<i64>"))]
-    pub clock_offset_us: i64,
+    pub clock_offset_us: Option<i64>,
     /// Error of `clock_offset_us`, in microseconds. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub clock_error_us: u64,
+    pub clock_error_us: Option<u64>,
     /// Free bytes on the file system of its data directory. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub disk_free_bytes: u64,
+    pub disk_free_bytes: Option<u64>,
     /// When its certificate expires, if known.
     pub cert_not_after: Option<String>,
     /// Seconds since it started. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub uptime_s: u64,
+    pub uptime_s: Option<u64>,
+    /// Its zone, if it has one.
+    pub zone: Option<String>,
+    /// Whether it is being removed.
+    pub leaving: bool,
+    /// Whether it is cordoned, and gets no new replicas.
+    pub cordoned: bool,
+    /// Whether it does not listen for clients yet. Its state is `catching_up` then.
+    pub starting: bool,
+    /// While it is starting: how many of its replicas it has opened.
+    pub opened_replicas: Option<u32>,
 }
 
 /// The metadata group, as seen by the answering broker.
@@ -106,7 +120,7 @@ pub struct AlarmView {
 }
 
 /// The status of a partition.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionHealthView {
     /// Name of the topic.
@@ -116,8 +130,7 @@ pub struct PartitionHealthView {
     /// Id of the leader, if known.
     pub leader: Option<u16>,
     /// Term of the leader. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub term: u64,
+    pub term: Option<u64>,
     /// Brokers with a replica, the preferred leader first.
     pub replicas: Vec<u16>,
     /// Brokers whose replica is in sync.
@@ -125,8 +138,7 @@ pub struct PartitionHealthView {
     /// Lag of each replica.
     pub lags: Vec<LagView>,
     /// The first offset that is not committed. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub high_watermark: u64,
+    pub high_watermark: Option<u64>,
 }
 
 /// The lag of a replica.
@@ -143,12 +155,6 @@ impl ClusterView {
     /// Combines the status of the cluster with that of its partitions.
     #[must_use]
     pub fn new(status: &ClusterStatus, partitions: &[PartitionHealth]) -> Self {
-        Self::of(status, partitions)
-    }
-}
-
-impl<Broker: for<'a> From<&'a BrokerStatus>> ClusterView<Broker> {
-    pub(crate) fn of(status: &ClusterStatus, partitions: &[PartitionHealth]) -> Self {
         Self {
             cluster: status.cluster.clone(),
             feature_level: status.feature_level,
@@ -157,7 +163,7 @@ impl<Broker: for<'a> From<&'a BrokerStatus>> ClusterView<Broker> {
                 ClusterHealth::Down => "down",
                 _ => "degraded",
             },
-            brokers: status.brokers.iter().map(Broker::from).collect(),
+            brokers: status.brokers.iter().map(BrokerView::from).collect(),
             metadata: MetadataView {
                 leader: status.metadata.leader.map(BrokerId::get),
                 term: status.metadata.term.get(),
@@ -170,6 +176,9 @@ impl<Broker: for<'a> From<&'a BrokerStatus>> ClusterView<Broker> {
             },
             alarms: status.alarms.iter().map(AlarmView::from).collect(),
             partition_list: partitions.iter().map(PartitionHealthView::from).collect(),
+            zones: status.zones.iter().map(ZoneView::from).collect(),
+            survives_zone_loss: status.survives_zone_loss(),
+            balancer_paused: status.balancer_paused,
         }
     }
 }
@@ -188,7 +197,7 @@ impl From<&BrokerStatus> for BrokerView {
     fn from(status: &BrokerStatus) -> Self {
         let expires = Duration::from_secs(status.cert_not_after_s);
         let expires = SystemTime::UNIX_EPOCH.checked_add(expires);
-        let known = status.cert_not_after_s > 0;
+        let has_reported = !status.version.is_empty();
         Self {
             id: status.id.get(),
             name: status.name.clone(),
@@ -204,11 +213,16 @@ impl From<&BrokerStatus> for BrokerView {
             version: status.version.clone(),
             leaders: status.leaders,
             replicas: status.replicas,
-            clock_offset_us: status.clock_offset_us,
-            clock_error_us: micros(status.clock_error),
-            disk_free_bytes: status.disk_free_bytes,
-            cert_not_after: expires.filter(|_| known).map(seconds),
-            uptime_s: status.uptime.as_secs(),
+            clock_offset_us: has_reported.then_some(status.clock_offset_us),
+            clock_error_us: has_reported.then_some(micros(status.clock_error)),
+            disk_free_bytes: has_reported.then_some(status.disk_free_bytes),
+            cert_not_after: expires.filter(|_| status.cert_not_after_s > 0).map(seconds),
+            uptime_s: has_reported.then_some(status.uptime.as_secs()),
+            zone: status.zone.clone(),
+            leaving: status.leaving,
+            cordoned: status.cordoned,
+            starting: status.opened_replicas.is_some(),
+            opened_replicas: status.opened_replicas,
         }
     }
 }
@@ -220,15 +234,17 @@ impl From<&PartitionHealth> for PartitionHealthView {
             broker: broker.get(),
             entries: *entries,
         };
+        // The first term is 1.
+        let had_leader = health.term.get() > 0;
         Self {
             topic: health.topic.clone(),
             partition: health.partition.get(),
             leader: health.leader.map(BrokerId::get),
-            term: health.term.get(),
+            term: had_leader.then_some(health.term.get()),
             replicas: ids(&health.replicas),
             in_sync: ids(&health.in_sync),
             lags: health.lags.iter().map(lag).collect(),
-            high_watermark: health.high_watermark.get(),
+            high_watermark: had_leader.then_some(health.high_watermark.get()),
         }
     }
 }

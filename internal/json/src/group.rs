@@ -1,20 +1,14 @@
 //! Consumer groups.
 
 use quorate::admin::ParkedRecords;
-use quorate::{
-    ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, MemberId, MovedPosition,
-    Partial,
-};
+use quorate::{ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, MemberId, Partial};
 use serde::Serialize;
-
-use crate::group_partition::PartitionFields;
 
 use crate::group_status::{DeadLettersView, PauseView};
 
 /// The output of `quorate group list --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct GroupListView {
     /// The groups, ordered by name.
     pub groups: Vec<ListedGroupView>,
@@ -26,36 +20,7 @@ pub struct GroupListView {
 /// One consumer group in a list.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct ListedGroupView {
-    /// The other fields.
-    #[serde(flatten)]
-    pub group: GroupView,
-    /// When it last had a member, or a receipt was answered; `null` if no broker knows of a use.
-    pub last_used: Option<String>,
-    /// Number of parked records; null if a broker is older than version 0.7.
-    pub parked: Option<u64>,
-    /// Null unless the group is paused.
-    pub paused: Option<PauseView>,
-    /// Null if the group has no dead-letter topic.
-    pub dead_letters: Option<DeadLettersView>,
-}
-
-/// A list of groups without their last use.
-#[derive(Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct GroupsView {
-    /// The groups, ordered by name.
-    pub groups: Vec<GroupView>,
-    /// Only in a partial result: which partitions are left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub incomplete: Option<String>,
-}
-
-/// One consumer group in a list.
-#[derive(Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct GroupView {
     /// Its name.
     pub name: String,
     /// `active` if it has members, otherwise `empty`.
@@ -67,12 +32,20 @@ pub struct GroupView {
     pub topics: Vec<String>,
     /// Number of records of these topics that are not settled.
     pub lag: u64,
+    /// When it last had a member, or a receipt was answered; `null` if no broker knows of a use.
+    pub last_used: Option<String>,
+    /// Number of parked records; null if a broker is older than version 0.7.
+    pub parked: Option<u64>,
+    /// Null unless the group is paused.
+    pub paused: Option<PauseView>,
+    /// Null if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLettersView>,
 }
 
-/// A consumer group without the processes of its members.
+/// The output of `quorate group describe --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct GroupDescriptionView {
+pub struct GroupDetailsView {
     /// Its name.
     pub name: String,
     /// `active` if it has members, otherwise `empty`.
@@ -88,6 +61,10 @@ pub struct GroupDescriptionView {
     pub partitions: Vec<GroupPartitionView>,
     /// Topic names and patterns of members that match no topic.
     pub unknown_topics: Vec<String>,
+    /// Null unless the group is paused.
+    pub paused: Option<PauseView>,
+    /// Null if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLettersView>,
     /// Only in a partial result: which partitions are left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
@@ -105,6 +82,12 @@ pub struct GroupMemberView {
     pub connected: bool,
     /// The partitions that it owns.
     pub partitions: Vec<OwnedPartitionView>,
+    /// Its `group.member`.
+    pub name: Option<String>,
+    /// Its `client.client_id`.
+    pub client_id: Option<String>,
+    /// The IP address and port from which it has joined.
+    pub address: Option<String>,
 }
 
 /// A partition that a member owns.
@@ -118,15 +101,16 @@ pub struct OwnedPartitionView {
 }
 
 /// The position of a consumer group in a partition.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(into = "PartitionFields")]
 pub struct GroupPartitionView {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: u32,
     /// The first record that is not settled.
+    pub position: u64,
+    /// The earlier name of `position`.
     pub committed: u64,
     /// The first offset that is not committed in the partition.
     pub tail: u64,
@@ -144,6 +128,8 @@ pub struct GroupPartitionView {
     /// Id of the member that owns the partition.
     pub member: Option<String>,
     /// Number of records that were parked.
+    pub parked: u64,
+    /// The earlier name of `parked`.
     pub aside: u64,
 }
 
@@ -189,7 +175,7 @@ pub struct AsideRecordView<'a> {
     pub reason: Option<&'a str>,
 }
 
-/// The output of `quorate group drop --json`.
+/// The parked records that a request has marked as done.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DropView<'a> {
@@ -197,18 +183,6 @@ pub struct DropView<'a> {
     pub name: &'a str,
     /// The number of records that were dropped.
     pub records: u64,
-}
-
-/// A [`GroupMoveView`](crate::GroupMoveView) without its counts.
-#[derive(Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ResetView {
-    /// The group.
-    pub name: String,
-    /// Whether the positions were moved, not only planned.
-    pub changed: bool,
-    /// The positions.
-    pub positions: Vec<MovedPositionView>,
 }
 
 /// The output of `quorate group redrive --json`.
@@ -223,54 +197,18 @@ pub struct RedriveView<'a> {
     pub records: u64,
 }
 
-/// A position that was moved.
-#[derive(Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct MovedPositionView {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: u32,
-    /// The first record that was not settled before.
-    pub from: u64,
-    /// The first record that is not settled now.
-    pub to: u64,
-}
-
 const fn state(has_members: bool) -> &'static str {
     if has_members { "active" } else { "empty" }
 }
 
-impl From<&[GroupSummary]> for GroupsView {
-    fn from(groups: &[GroupSummary]) -> Self {
-        let groups = groups.iter().map(|group| GroupView {
-            name: group.name.clone(),
-            state: state(group.members > 0),
-            members: group.members,
-            topics: group.topics.clone(),
-            lag: group.lag,
-        });
-        Self {
-            groups: groups.collect(),
-            incomplete: None,
-        }
-    }
-}
-
-impl From<&Partial<Vec<GroupSummary>>> for GroupsView {
-    fn from(groups: &Partial<Vec<GroupSummary>>) -> Self {
-        Self {
-            incomplete: groups.missing.as_ref().map(ToString::to_string),
-            ..groups.found.as_slice().into()
-        }
-    }
-}
-
 impl From<&[GroupSummary]> for GroupListView {
     fn from(groups: &[GroupSummary]) -> Self {
-        let views = GroupsView::from(groups).groups.into_iter().zip(groups);
-        let listed = views.map(|(group, summary)| ListedGroupView {
-            group,
+        let listed = groups.iter().map(|summary| ListedGroupView {
+            name: summary.name.clone(),
+            state: state(summary.members > 0),
+            members: summary.members,
+            topics: summary.topics.clone(),
+            lag: summary.lag,
             last_used: summary.last_used.map(crate::timestamp),
             parked: summary.parked,
             paused: summary.paused.map(PauseView::from),
@@ -292,7 +230,7 @@ impl From<&Partial<Vec<GroupSummary>>> for GroupListView {
     }
 }
 
-impl From<&Partial<GroupDescription>> for GroupDescriptionView {
+impl From<&Partial<GroupDescription>> for GroupDetailsView {
     fn from(group: &Partial<GroupDescription>) -> Self {
         Self {
             incomplete: group.missing.as_ref().map(ToString::to_string),
@@ -301,7 +239,7 @@ impl From<&Partial<GroupDescription>> for GroupDescriptionView {
     }
 }
 
-impl From<&GroupDescription> for GroupDescriptionView {
+impl From<&GroupDescription> for GroupDetailsView {
     fn from(group: &GroupDescription) -> Self {
         let owned = |id: MemberId| {
             let owned = group
@@ -318,6 +256,9 @@ impl From<&GroupDescription> for GroupDescriptionView {
             client: member.client.clone(),
             connected: member.connected,
             partitions: owned(member.id).collect(),
+            name: member.name.clone(),
+            client_id: member.client_id.clone(),
+            address: member.address.clone(),
         });
         let generations = group.partitions.iter().map(|at| at.generation.get());
         Self {
@@ -332,27 +273,9 @@ impl From<&GroupDescription> for GroupDescriptionView {
                 .map(GroupPartitionView::from)
                 .collect(),
             unknown_topics: group.unknown_topics.clone(),
+            paused: group.paused.map(PauseView::from),
+            dead_letters: group.dead_letters.as_ref().map(DeadLettersView::from),
             incomplete: None,
-        }
-    }
-}
-
-impl From<GroupPartitionView> for PartitionFields {
-    fn from(view: GroupPartitionView) -> Self {
-        Self {
-            topic: view.topic,
-            partition: view.partition,
-            position: view.committed,
-            committed: view.committed,
-            tail: view.tail,
-            lag: view.lag,
-            waiting: view.waiting,
-            running: view.running,
-            delayed: view.delayed,
-            lag_seconds: view.lag_seconds,
-            member: view.member,
-            parked: view.aside,
-            aside: view.aside,
         }
     }
 }
@@ -362,6 +285,7 @@ impl From<&GroupPartition> for GroupPartitionView {
         Self {
             topic: at.topic.clone(),
             partition: at.partition.get(),
+            position: at.committed.get(),
             committed: at.committed.get(),
             tail: at.tail.get(),
             lag: at.lag,
@@ -370,6 +294,7 @@ impl From<&GroupPartition> for GroupPartitionView {
             delayed: at.jobs.map(|jobs| jobs.delayed),
             lag_seconds: at.lag_time.as_secs_f64(),
             member: at.member.map(|member| member.to_string()),
+            parked: at.aside,
             aside: at.aside,
         }
     }
@@ -413,24 +338,6 @@ impl<'a> RedriveView<'a> {
             name,
             changed: !dry_run && records > 0,
             records,
-        }
-    }
-}
-
-impl ResetView {
-    /// The positions of a group that were moved, or would be.
-    #[must_use]
-    pub fn new(name: &str, changed: bool, positions: &[MovedPosition]) -> Self {
-        let positions = positions.iter().map(|moved| MovedPositionView {
-            topic: moved.topic.clone(),
-            partition: moved.partition.get(),
-            from: moved.from.get(),
-            to: moved.to.get(),
-        });
-        Self {
-            name: name.to_owned(),
-            changed,
-            positions: positions.collect(),
         }
     }
 }

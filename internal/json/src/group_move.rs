@@ -3,19 +3,16 @@
 use quorate::{MovedPosition, ResetCounts};
 use serde::Serialize;
 
-use crate::group::{MovedPositionView, ResetView};
-
 /// The output of `quorate group reset --json` and `quorate group replay --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct GroupMoveView {
     /// The group.
     pub name: String,
     /// Whether the positions were moved, not only planned.
     pub changed: bool,
     /// The positions.
-    pub positions: Vec<CountedPositionView>,
+    pub positions: Vec<MovedPositionView>,
     /// The sums over all positions; null if one of them has no counts.
     pub counts: Option<ResetCountsView>,
     /// The unfinished work that is given up, as sentences without their subject.
@@ -25,11 +22,15 @@ pub struct GroupMoveView {
 /// A position that was moved.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct CountedPositionView {
-    /// The other fields.
-    #[serde(flatten)]
-    pub position: MovedPositionView,
+pub struct MovedPositionView {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The first record that was not settled before.
+    pub from: u64,
+    /// The first record that is not settled now.
+    pub to: u64,
     /// Null if the partition's leader is older than version 0.6.
     pub counts: Option<ResetCountsView>,
 }
@@ -37,7 +38,6 @@ pub struct CountedPositionView {
 /// The stored records whose state changes. None is counted twice.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct ResetCountsView {
     /// Done or parked records that are delivered again.
     pub repeated: u64,
@@ -61,14 +61,15 @@ impl GroupMoveView {
     pub fn new(name: &str, changed: bool, moved: &[MovedPosition]) -> Self {
         let known = ResetCountsView::sum(moved.iter().filter_map(|at| at.counts));
         let is_complete = moved.iter().all(|at| at.counts.is_some());
-        let view = ResetView::new(name, changed, moved);
-        let positions = view.positions.into_iter().zip(moved);
-        let positions = positions.map(|(position, at)| CountedPositionView {
-            position,
+        let positions = moved.iter().map(|at| MovedPositionView {
+            topic: at.topic.clone(),
+            partition: at.partition.get(),
+            from: at.from.get(),
+            to: at.to.get(),
             counts: at.counts.map(|counts| ResetCountsView::sum([counts])),
         });
         Self {
-            name: view.name,
+            name: name.to_owned(),
             changed,
             positions: positions.collect(),
             counts: is_complete.then_some(known),

@@ -8,7 +8,6 @@ use crate::time::timestamp;
 /// The pause of a consumer group.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct PauseView {
     /// When it began.
     pub since: String,
@@ -19,7 +18,6 @@ pub struct PauseView {
 /// The dead letters of a consumer group. A redrive lowers neither number.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct DeadLettersView {
     /// The dead-letter topic.
     pub topic: String,
@@ -32,7 +30,6 @@ pub struct DeadLettersView {
 /// The output of `quorate group pause --json` and `quorate group resume --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct PauseChangeView {
     /// The group.
     pub name: String,

@@ -12,7 +12,6 @@ const UNREAD: &str = "delayed jobs behind a long backlog are not listed yet, and
 /// The output of `quorate group jobs --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct JobsView {
     /// The group.
     pub name: String,
@@ -35,7 +34,6 @@ pub struct JobsView {
 /// A record that a group has not finished.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct JobView {
     /// `TOPIC/PARTITION@OFFSET`.
     pub record: String,
@@ -80,7 +78,6 @@ pub struct JobView {
 /// The member that has a record. Of one that has left, only the id is known.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct JobHolderView {
     /// Its id.
     pub id: String,
@@ -99,7 +96,6 @@ pub struct JobHolderView {
 /// A record that was retried, or marked as done.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct JobChangeView {
     /// The group.
     pub name: String,

@@ -15,9 +15,7 @@ mod clients;
 mod cluster;
 mod event;
 mod group;
-mod group_details;
 mod group_move;
-mod group_partition;
 mod group_status;
 mod job;
 mod outcome;
@@ -27,12 +25,10 @@ mod record;
 mod spool;
 mod time;
 mod topic;
-mod unknown;
 mod zones;
 
 pub use access::{ChangeView, HistoryView, RuleView};
 pub use balance::{BalanceSettingsView, BalanceView};
-#[doc(hidden)]
 pub use clients::ClientListView;
 pub use cluster::{
     AlarmView, BrokerView, ClusterView, LagView, MetadataView, PartitionCountsView,
@@ -40,12 +36,10 @@ pub use cluster::{
 };
 pub use event::{EventView, InheritedView};
 pub use group::{
-    AsideRecordView, AsideView, ConfiguredGroupView, DropView, GroupDescriptionView, GroupListView,
-    GroupMemberView, GroupPartitionView, GroupView, GroupsView, ListedGroupView, MovedPositionView,
-    OwnedPartitionView, RedriveView, ResetView,
+    AsideRecordView, AsideView, ConfiguredGroupView, DropView, GroupDetailsView, GroupListView,
+    GroupMemberView, GroupPartitionView, ListedGroupView, OwnedPartitionView, RedriveView,
 };
-pub use group_details::{GroupDetailsView, MemberDetailsView};
-pub use group_move::{CountedPositionView, GroupMoveView, ResetCountsView};
+pub use group_move::{GroupMoveView, MovedPositionView, ResetCountsView};
 pub use group_status::{DeadLettersView, PauseChangeView, PauseView};
 pub use job::{JobChangeView, JobHolderView, JobView, JobsView};
 pub use outcome::outcome_name;
@@ -55,7 +49,7 @@ pub use record::{HeadersView, PageView, RecordView};
 pub use spool::{RejectedMessageView, SpoolView};
 pub use time::{parse_time, seconds, timestamp};
 pub use topic::{
-    AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView,
-    KeyPartitionView, PartitionView, RecordDeletionView, TopicDetailsView, TopicView, TopicsView,
+    AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, KeyPartitionView,
+    PartitionView, RecordDeletionView, TopicDetailsView, TopicView, TopicsView,
 };
-pub use zones::{ZoneView, ZonedBrokerView, ZonedClusterView};
+pub use zones::ZoneView;

@@ -32,7 +32,6 @@ struct QuotaUseView {
 }
 
 /// The limits that the topics of a pattern share in the whole cluster. `null` means unlimited.
-#[doc(hidden)]
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicQuotaView {

@@ -135,7 +135,6 @@ pub struct PageView<'a> {
 
 impl PageView<'_> {
     /// The page of a search through `searched` records, without its matches.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_search(next: Option<String>, tail: u64, searched: u64) -> Self {
         Self {

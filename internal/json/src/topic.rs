@@ -74,10 +74,11 @@ impl From<&TopicSummary> for TopicView {
     }
 }
 
-/// The settings and partitions of a topic.
+/// A topic with the time for which it really remembers message ids, in the form of
+/// `quorate topic describe --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct DescriptionView {
+pub struct TopicDetailsView {
     /// The fields of `quorate topic list --json`.
     #[serde(flatten)]
     pub summary: TopicView,
@@ -97,17 +98,6 @@ pub struct DescriptionView {
     pub id: String,
     /// The partitions.
     pub partition_list: Vec<PartitionView>,
-}
-
-/// A topic with the time for which it really remembers message ids, in the form of
-/// `quorate topic describe --json`.
-#[derive(Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct TopicDetailsView {
-    /// Its settings and partitions.
-    #[serde(flatten)]
-    pub description: DescriptionView,
     /// How far back all partitions remember message ids, in milliseconds. Less than
     /// `dedup_window_ms` if a cap, storage in memory or a full disk cuts the window short. Null if
     /// a leader did not answer.
@@ -118,36 +108,13 @@ pub struct TopicDetailsView {
     /// Of a copy: whether it refuses publishers, because it was not promoted yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<bool>,
-    /// Of a copy, from feature level 4 on: whether its mirror or restore has ever completed it.
+    /// Of a copy: whether its mirror or restore has ever completed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub was_complete: Option<bool>,
     /// Of a copy that was complete: it has what its source had at this time, by the clock of the
     /// source's cluster (RFC 3339).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub complete_until: Option<String>,
-}
-
-impl TopicDetailsView {
-    /// Combines the results of `Admin::topic` and `Admin::actual_dedup_window`.
-    #[must_use]
-    pub fn new(described: &TopicDescription, actual_window: Option<Duration>) -> Self {
-        Self {
-            description: DescriptionView::from(described),
-            dedup_window_actual_ms: actual_window.map(millis),
-            copy_of: None,
-            read_only: None,
-            was_complete: None,
-            complete_until: None,
-        }
-    }
-
-    /// Adds the result of `Admin::copy_of`.
-    #[must_use]
-    pub fn with_copy_of(mut self, copy: Option<quorate::copy::CopyOf>) -> Self {
-        self.read_only = copy.as_ref().map(|copy| copy.read_only);
-        self.copy_of = copy.map(|copy| copy.source.to_string());
-        self
-    }
 }
 
 impl From<TopicDetails> for TopicDetailsView {
@@ -158,46 +125,9 @@ impl From<TopicDetails> for TopicDetailsView {
         let until = mark
             .flatten()
             .map(|mark| UNIX_EPOCH + Duration::from_micros(mark.complete_until_us));
-        Self {
-            was_complete: mark.map(|mark| mark.is_some()),
-            complete_until: until.map(crate::timestamp),
-            ..Self::new(&details.description, details.actual_dedup_window)
-                .with_copy_of(details.copy)
-        }
-    }
-}
-
-/// A partition.
-#[derive(Debug)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct PartitionView {
-    /// Number of the partition.
-    pub partition: u32,
-    /// Id of the leader, if known.
-    pub leader: Option<u16>,
-    /// Id of the preferred leader.
-    pub preferred: Option<u16>,
-    /// Term of the leader. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub term: u64,
-    /// Ids of the brokers with a replica.
-    pub replicas: Vec<u16>,
-    /// Ids of the brokers whose replica is in sync.
-    pub in_sync: Vec<u16>,
-    /// The first stored offset. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub start_offset: u64,
-    /// The first offset that is not committed. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub high_watermark: u64,
-    /// Stored bytes. Null if unknown.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
-    pub bytes: u64,
-}
-
-impl From<&TopicDescription> for DescriptionView {
-    fn from(described: &TopicDescription) -> Self {
+        let described = &details.description;
         let settings = &described.summary.settings;
+
         Self {
             summary: TopicView::from(&described.summary),
             retention_bytes: settings.retention_bytes,
@@ -212,23 +142,54 @@ impl From<&TopicDescription> for DescriptionView {
                 .iter()
                 .map(PartitionView::from)
                 .collect(),
+            dedup_window_actual_ms: details.actual_dedup_window.map(millis),
+            copy_of: details.copy.as_ref().map(|copy| copy.source.to_string()),
+            read_only: details.copy.as_ref().map(|copy| copy.read_only),
+            was_complete: mark.map(|mark| mark.is_some()),
+            complete_until: until.map(crate::timestamp),
         }
     }
+}
+
+/// A partition.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PartitionView {
+    /// Number of the partition.
+    pub partition: u32,
+    /// Id of the leader, if known.
+    pub leader: Option<u16>,
+    /// Id of the preferred leader.
+    pub preferred: Option<u16>,
+    /// Term of the leader. Null if unknown.
+    pub term: Option<u64>,
+    /// Ids of the brokers with a replica.
+    pub replicas: Vec<u16>,
+    /// Ids of the brokers whose replica is in sync.
+    pub in_sync: Vec<u16>,
+    /// The first stored offset. Null if unknown.
+    pub start_offset: Option<u64>,
+    /// The first offset that is not committed. Null if unknown.
+    pub high_watermark: Option<u64>,
+    /// Stored bytes. Null if unknown.
+    pub bytes: Option<u64>,
 }
 
 impl From<&PartitionDescription> for PartitionView {
     fn from(described: &PartitionDescription) -> Self {
         let numbers = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect();
+        // The first term is 1.
+        let had_leader = described.term.get() > 0;
         Self {
             partition: described.partition.get(),
             leader: described.leader.map(BrokerId::get),
             preferred: described.preferred.map(BrokerId::get),
-            term: described.term.get(),
+            term: had_leader.then_some(described.term.get()),
             replicas: numbers(&described.replicas),
             in_sync: numbers(&described.in_sync),
-            start_offset: described.start_offset.get(),
-            high_watermark: described.high_watermark.get(),
-            bytes: described.bytes,
+            start_offset: had_leader.then_some(described.start_offset.get()),
+            high_watermark: had_leader.then_some(described.high_watermark.get()),
+            bytes: had_leader.then_some(described.bytes),
         }
     }
 }
@@ -334,7 +295,6 @@ fn millis(duration: Duration) -> u64 {
 /// The output of `quorate topic partition --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[doc(hidden)]
 pub struct KeyPartitionView {
     /// The topic.
     pub topic: String,
@@ -386,7 +346,6 @@ impl<'a> DeletedRecordsView<'a> {
 /// The records of a topic that were deleted, or would be.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct RecordDeletionView<'a> {
     /// The other fields.
     #[serde(flatten)]

@@ -78,7 +78,6 @@ impl ChainVerifier {
 
     /// The same verifier, which also refuses what the lists in force have revoked. An outdated list
     /// counts, and an issuer without a list is not checked.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_lists(self, lists: &RevocationLists) -> Self {
         let lists = Some(lists.clone());

@@ -13,62 +13,46 @@ mod address;
 mod capped_socket;
 mod chain;
 mod chain_causes;
-#[doc(hidden)]
 pub mod clients;
 mod congestion;
-#[doc(hidden)]
 pub mod connecting;
 mod handshake;
 mod joining_socket;
 mod jumbo;
 mod machine_socket;
-#[doc(hidden)]
 pub mod memory;
-#[doc(hidden)]
 pub mod narrow_link;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod packet_keys;
 mod path_mtu;
-#[doc(hidden)]
 pub mod platform;
 mod revocation_lists;
 mod routes;
 mod sources;
 mod trace_context;
-#[doc(hidden)]
 pub mod tunnel;
 mod unreached;
-#[doc(hidden)]
 pub mod waits;
 
 pub use crate::acknowledgements::{acknowledgements, client_acknowledgements};
 pub use crate::address::without_secrets;
 pub use crate::capped_socket::{CappedSocket, payload_bytes_max};
 pub use crate::chain::{ChainVerifier, Purpose, certificate_error, refuse_tls12};
-#[doc(hidden)]
 pub use crate::chain_causes::{ChainCause, WRONG_ORDER, chain_cause, has_wrong_order};
 pub use crate::congestion::{Congestion, initial_window};
-#[doc(hidden)]
 pub use crate::handshake::{ChainPolicy, HandshakeVerifier};
 pub use crate::machine_socket::machine_socket;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-#[doc(hidden)]
 pub use crate::packet_keys::with_fast_packets;
-#[doc(hidden)]
 pub use crate::path_mtu::{MTU_FLOOR, MTU_JUMBO, MTU_NETWORK, PathLimit, mtu_discovery};
-#[doc(hidden)]
 pub use crate::revocation_lists::{ListSet, RevocationLists};
-#[doc(hidden)]
 pub use crate::routes::{DialFailure, Lookup, NameDialer, Resolver, SourcePort, system_lookup};
-#[doc(hidden)]
 pub use crate::sources::{RecentSources, SourceKey};
 pub use crate::trace_context::TraceContext;
-#[doc(hidden)]
 pub use crate::unreached::{Cause, Unreached, any_source};
 
 /// On other systems, the provider's own packet encryption is used.
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-#[doc(hidden)]
 pub use std::convert::identity as with_fast_packets;
 
 #[cfg(test)]

@@ -151,7 +151,6 @@ impl NameDialer {
     }
 
     /// Sets how long an address may take before the next one is tried too.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_stagger(self, stagger: Duration) -> Self {
         Self { stagger, ..self }
@@ -168,7 +167,6 @@ impl NameDialer {
 
     /// Lets the next dial begin at another address than this one, whose connection was unusable.
     /// Repeated calls go through all addresses, in whatever order lookups return them.
-    #[doc(hidden)]
     pub fn avoid(&self, name: &str, address: SocketAddr) {
         self.with(name, |known| {
             let all = known.addresses.iter().copied();

@@ -16,7 +16,6 @@ pub struct TraceContext {
 
 impl TraceContext {
     /// The name of the header. In a record, its case may be that of an HTTP library.
-    #[doc(hidden)]
     pub const HEADER: &str = "traceparent";
 
     /// Parses `00-TRACE-PARENT-FLAGS` in hexadecimal digits. Later versions may append fields.

@@ -26,7 +26,6 @@ use crate::section::{BYTE_ORDER_MARK, Section};
 pub use crate::error::PemError;
 pub use crate::file::{FILE_BYTES_MAX, read_at_most, read_file, read_text_file};
 pub use crate::permissions::check_key_permissions;
-#[doc(hidden)]
 pub use crate::platform::sync_directory;
 pub use crate::replacement::Replacement;
 
@@ -56,7 +55,6 @@ pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErro
 ///
 /// # Errors
 /// Also if the file has a revocation list: its owner would rely on a list that nothing reads.
-#[doc(hidden)]
 pub fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     if section::all(text).iter().any(Section::is_revocation_list) {
         Err(PemError::LIST_AMONG_AUTHORITIES)
@@ -69,7 +67,6 @@ pub fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError
 ///
 /// # Errors
 /// The file has no list, or a part of it may be a list that cannot be read.
-#[doc(hidden)]
 pub fn revocation_lists(
     text: &[u8],
 ) -> Result<
@@ -158,7 +155,6 @@ pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
 }
 
 /// The CAs in `text`, followed by those of `offered` that it lacks. `None` if it lacks none.
-#[doc(hidden)]
 #[must_use]
 pub fn with_authorities(text: &[u8], offered: &str) -> Option<String> {
     let known = certificates(text).unwrap_or_default();

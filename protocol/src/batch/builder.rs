@@ -151,7 +151,6 @@ impl BatchBuilder {
     ///
     /// # Panics
     /// The batch has no record.
-    #[doc(hidden)]
     pub fn finish_compressed_if(
         mut self,
         identity: BatchIdentity,

@@ -69,7 +69,6 @@ fn decompress_after(
 impl RecordBatch {
     /// The most memory that decompressing one of these consecutive batches takes, by their headers.
     /// No checksum confirms it.
-    #[doc(hidden)]
     #[must_use]
     pub fn unchecked_decompressed_max(mut batches: &[u8]) -> u32 {
         let mut most = 0;

@@ -44,7 +44,6 @@ wire_code! {
 
 /// The content of a log entry that was not sent by a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ControlRecord {
     /// A new leader's first entry.
     Blank,

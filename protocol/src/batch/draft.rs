@@ -29,7 +29,6 @@ producer_section!(DraftBatch);
 
 impl DraftBatch {
     /// The base sequence in the first bytes of a batch. No checksum confirms it.
-    #[doc(hidden)]
     #[must_use]
     pub fn unchecked_base_sequence(start: &[u8]) -> Option<crate::ids::Sequence> {
         let bytes = start.get(layout::BASE_SEQUENCE..)?.first_chunk()?;

@@ -72,7 +72,6 @@ pub struct Attributes {
 
 /// Why bytes are not a valid batch, or why a record cannot be added to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BatchError {
     /// The batch is truncated.
     #[error("the batch is truncated: it has {have} of {need} bytes")]

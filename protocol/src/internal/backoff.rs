@@ -12,7 +12,6 @@ pub fn doubled(first: Duration, times: u32, max: Duration) -> Duration {
 /// The waits of one series of attempts: the first is `min`, and each is twice the one before, up
 /// to `max`.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Backoff {
     min: Duration,
     max: Duration,

@@ -6,7 +6,6 @@ use crate::varint::{put_varint, take_varint};
 
 /// Appends fields to a buffer.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct FieldWriter(Vec<u8>);
 
 impl FieldWriter {
@@ -98,7 +97,6 @@ impl FieldWriter {
 /// Reads fields from the front of a slice. A method returns `None`, and reads nothing, if the
 /// slice ends inside the field.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct FieldReader<'a>(&'a [u8]);
 
 impl<'a> FieldReader<'a> {

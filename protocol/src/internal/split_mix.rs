@@ -8,7 +8,6 @@ const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A sequence of pseudo-random numbers.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct SplitMix(u64);
 
 impl SplitMix {

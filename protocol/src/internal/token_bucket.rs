@@ -8,7 +8,6 @@ const UNITS_PER_TOKEN: i128 = 1_000_000_000;
 
 /// How fast a bucket fills, and how much it holds.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct TokenRate {
     per_second: u64,
     capacity: i128,
@@ -47,7 +46,6 @@ fn units_in(time: Duration, per_second: u64) -> i128 {
 /// Allows a burst, then a steady rate. It can be overdrawn, and then holds a negative number of
 /// tokens. Time that goes backwards adds none.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct TokenBucket {
     level: i128,
     refilled_at: Duration,

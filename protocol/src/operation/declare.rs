@@ -67,18 +67,16 @@ impl<Request, Reply> fmt::Debug for Rpc<Request, Reply> {
     }
 }
 
-/// Defines `Op`, the module `rpc`, and the enums of the requests of clients. The `others` have no
+/// Defines `Op`, the module `rpc`, and the enum of the requests of clients. The `others` have no
 /// handler among the requests of clients.
 macro_rules! operations {
     (
-        $(
-            $(#[$enum_attribute:meta])*
-            enum $enum_name:ident {$(
-                $(#[$doc:meta])*
-                $name:ident = $code:literal: $variant:ident($request:ty) -> $reply:ty,
-                    $effect:ident, $permission:ident, $audit_name:literal, |$body:ident| $resource:expr;
-            )+}
-        )+;
+        $(#[$enum_attribute:meta])*
+        enum $enum_name:ident {$(
+            $(#[$doc:meta])*
+            $name:ident = $code:literal: $variant:ident($request:ty) -> $reply:ty,
+                $effect:ident, $permission:ident, $audit_name:literal, |$body:ident| $resource:expr;
+        )+}
         others {$(
             $(#[$other_doc:meta])*
             $other:ident = $other_code:literal;
@@ -87,7 +85,7 @@ macro_rules! operations {
         $crate::wire_code::wire_code! {
             /// The operation that a request asks for.
             Op(u16) {
-                $($($(#[$doc])* $name = $code,)+)+
+                $($(#[$doc])* $name = $code,)+
                 $($(#[$other_doc])* $other = $other_code,)+
             }
         }
@@ -103,7 +101,7 @@ macro_rules! operations {
         pub mod rpc {
             use super::*;
 
-            $($(
+            $(
                 $(#[$doc])*
                 pub const $name: $crate::operation::declare::Rpc<$request, $reply> =
                     $crate::operation::declare::Rpc::new($crate::operation::declare::OpSpec {
@@ -112,13 +110,12 @@ macro_rules! operations {
                         permission: $crate::permission::Permission::$permission,
                         audit_name: $audit_name,
                     });
-            )+)+
+            )+
 
             /// All of them.
-            pub const ALL: &[$crate::operation::declare::OpSpec] = &[$($($name.spec,)+)+];
+            pub const ALL: &[$crate::operation::declare::OpSpec] = &[$($name.spec,)+];
         }
 
-        $(
         $(#[$enum_attribute])*
         #[derive(Clone, Debug)]
         pub enum $enum_name {
@@ -151,7 +148,6 @@ macro_rules! operations {
                 }
             }
         }
-        )+
     };
 }
 

@@ -5,4 +5,4 @@ mod declare;
 mod table;
 
 pub use declare::{OpEffect, OpSpec, Rpc};
-pub use table::{AddedRequest, ClientRequest, Op, rpc};
+pub use table::{ClientRequest, Op, rpc};

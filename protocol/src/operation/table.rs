@@ -11,8 +11,7 @@ use crate::{
 };
 
 operations! {
-    /// A decoded request of a client, with its operation. This enum is exhaustive, so new
-    /// operations belong to [`AddedRequest`].
+    /// A decoded request of a client, with its operation.
     enum ClientRequest {
         /// The topics and brokers. Later changes of the requested topics are pushed.
         METADATA = 1: Metadata(session::MetadataRequest) -> session::MetadataReply,
@@ -198,15 +197,10 @@ operations! {
         /// Store a revocation of another cluster, with its time.
         RESTORE_REVOCATION = 112: RestoreRevocation(revocation::RevocationText) -> revocation::RevocationText,
             Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
-    }
-    /// A decoded request of a client whose operation was added after version 0.3.
-    #[non_exhaustive]
-    enum AddedRequest {
         /// Store up to when read-only copies are complete.
         MARK_COPIES = 113: MarkCopies(copy::MarkCopies) -> cluster::ClusterChanged,
             Write, ManageCluster, "topic.mark_copies", |_r| Resource::NONE;
         /// A part of a list of topics that does not fit one frame.
-        #[doc(hidden)]
         LIST_TOPIC_PAGE = 140: ListTopicPage(admin::ListTopicPage) -> admin::TopicList,
             Read, Connect, "list_topics", |_r| Resource::NONE;
         /// Create, change or remove a quota on what topics store.
@@ -219,78 +213,61 @@ operations! {
         DELETE_PRODUCER_NAMES = 118: DeleteProducerNames(producer_names::SelectProducerNames) -> cluster::ClusterChanged,
             Change, ManageCluster, "producer.delete", |_r| Resource::NONE;
         /// The unfinished records of a consumer group in the partitions that the broker leads.
-        #[doc(hidden)]
         LIST_JOBS = 150: ListJobs(jobs::ListJobs) -> jobs::JobList,
             Read, DescribeGroup, "list_jobs", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Deliver an unfinished record now, in a partition that the broker leads.
-        #[doc(hidden)]
         RETRY_JOB = 151: RetryJob(jobs::ChangeJob) -> jobs::JobChanged,
             Change, ManageGroup, "group.retry", |r| Resource::group(&r.name).in_topic(&r.at.topic);
         /// Count an unfinished record as done, in a partition that the broker leads.
-        #[doc(hidden)]
         FINISH_JOB = 152: FinishJob(jobs::ChangeJob) -> jobs::JobChanged,
             Change, ManageGroup, "group.done", |r| Resource::group(&r.name).in_topic(&r.at.topic);
         /// As `LIST_GROUP_MEMBERS`, with the name, client id and address of each member.
-        #[doc(hidden)]
         LIST_MEMBER_PROCESSES = 153: ListMemberProcesses(group_admin::ListGroupMembers) -> jobs::MemberProcesses,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
         /// Reset a consumer group as `CHANGE_GROUP` does, and count the records that change.
-        #[doc(hidden)]
         RESET_GROUP = 154: ResetGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
             Change, ManageGroup, "group.reset", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Deliver records of a consumer group again, and keep the state of all earlier ones.
-        #[doc(hidden)]
         REPLAY_GROUP = 155: ReplayGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
             Change, ManageGroup, "group.replay", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// As `ANSWER_LEASES`, for several deliveries, and with the worker that gets the leases.
-        #[doc(hidden)]
         ANSWER_DELIVERIES = 156: AnswerDeliveries(deliveries::AnswerDeliveries) -> deliveries::DeliveriesAnswered,
             Write, Subscribe, "settle_loans", |r| receipts(&r.leases.answers);
         /// Give the members of a consumer group no further records.
-        #[doc(hidden)]
         PAUSE_GROUP = 157: PauseGroup(group_control::PauseGroup) -> group_control::MetadataEpoch,
             Change, ManageGroup, "group.pause", |r| Resource::group(&r.name);
         /// End the pause of a consumer group.
-        #[doc(hidden)]
         RESUME_GROUP = 158: ResumeGroup(group_control::ResumeGroup) -> group_control::MetadataEpoch,
             Change, ManageGroup, "group.resume", |r| Resource::group(&r.name);
         /// Give a consumer group positions in the partitions of a topic that the broker leads.
-        #[doc(hidden)]
         ADD_GROUP_TOPIC = 159: AddGroupTopic(group_control::AddGroupTopic) -> group_control::GroupTopicAdded,
             Change, ManageGroup, "group.add_topic", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Whether the client has the rights for this `SET_GROUP`.
-        #[doc(hidden)]
         CHECK_GROUP_RIGHTS = 160: CheckGroupRights(group_admin::SetGroup) -> cluster::ClusterChanged,
             Read, ManageGroup, "check_group_rights", |r| Resource::group(&r.name);
         /// Whether several changes together fit the limits of the cluster.
-        #[doc(hidden)]
         CHECK_GROWTH = 161: CheckGrowth(admin::CheckGrowth) -> cluster::ClusterChanged,
             Read, Connect, "check_growth", |_r| Resource::NONE;
         /// Wait until the broker has applied a change of the metadata.
-        #[doc(hidden)]
         AWAIT_EPOCH = 162: AwaitEpoch(group_control::MetadataEpoch) -> group_control::MetadataEpoch,
             Read, Connect, "metadata", |_r| Resource::NONE;
         /// As `LIST_JOBS`, with the start of each running attempt and the status of the group.
-        #[doc(hidden)]
         LIST_JOB_DETAILS = 163: ListJobDetails(jobs::ListJobs) -> jobs::JobDetails,
             Read, DescribeGroup, "list_jobs", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// The delayed and parked records that a change would remove from partitions that the
         /// broker leads.
-        #[doc(hidden)]
         COUNT_REMOVED_JOBS = 164: CountRemovedJobs(jobs::CountRemovedJobs) -> jobs::RemovedJobs,
             Read, Describe, "describe_topic", |r| Resource::topic(&r.topic);
         /// Park an unfinished record, in a partition that the broker leads.
-        #[doc(hidden)]
         PARK_JOB = 165: ParkJob(jobs::ChangeJob) -> jobs::JobChanged,
             Change, ManageGroup, "group.park", |r| Resource::group(&r.name).in_topic(&r.at.topic);
         /// The connections of clients to the broker and its gateway.
-        #[doc(hidden)]
         LIST_CLIENTS = 166: ListClients(client_list::ListClients) -> client_list::ClientList,
             Read, DescribeCluster, "list_clients", |_r| Resource::NONE;
         /// Give a consumer group the owner that it has in another cluster.
         RESTORE_GROUP_OWNER = 167: RestoreGroupOwner(group_owner::RestoreGroupOwner) -> cluster::ClusterChanged,
             Change, ManageCluster, "group.restore", |r| Resource::group(&r.name);
-    };
+    }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its
         /// callers.

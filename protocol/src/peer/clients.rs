@@ -6,7 +6,6 @@ use crate::bounded::{Bounded, Text};
 use crate::message::bodies;
 
 /// The principals that use a broker, or did within the last minute.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerClients {
     /// Each principal once.
@@ -14,7 +13,6 @@ pub struct PeerClients {
 }
 
 /// What one principal does on one broker. Its totals start at 0 when it enters the list.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalCounters {
     /// `ROLE/NAME`; empty for the sum of the principals that the list has no room for.

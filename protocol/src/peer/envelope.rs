@@ -175,9 +175,6 @@ impl Envelope {
     pub const KIND: Kind = Kind::ENVELOPE;
     /// The version of the body's layout.
     pub const VERSION: u16 = 1;
-    /// The maximum number of bytes of messages, by [`encoded_len`](Self::encoded_len), that one
-    /// envelope holds.
-    pub const MESSAGES_LEN_MAX: usize = Kind::ENVELOPE_BYTES as usize - HEADER_LEN;
 
     /// The whole frame, in pieces to be sent one after another. Large batches are pieces of their
     /// own and are not copied.

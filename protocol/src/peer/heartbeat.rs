@@ -10,7 +10,6 @@ use crate::message::messages;
 use crate::peer::envelope::{PeerBody, PeerMessage};
 
 /// The heartbeat that an idle leader repeats to one follower.
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdleHeartbeat {
     /// The Raft group.
@@ -29,7 +28,6 @@ pub struct IdleHeartbeat {
 
 /// Changes the set of idle heartbeats that the sender has enrolled with the receiver, and repeats
 /// all of them.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerHeartbeat {
     /// The sender's tick, which the reply repeats.
@@ -43,7 +41,6 @@ pub struct BrokerHeartbeat {
 }
 
 /// Replies to all heartbeats of the set, except the refused ones.
-#[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerHeartbeatReply {
     /// The tick of the [`BrokerHeartbeat`].

@@ -18,11 +18,9 @@ pub use hello::{LaneOpen, PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STAR
 pub use request::{
     ExpiringRecords, FollowerState, LedPartition, LedRange, PeerAlarms, PeerBootstrap, PeerClock,
     PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerExpired, PeerExpiredReply,
-    PeerFigures, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges, PeerRangesReply,
-    PeerRetention, PeerStatus, PeerTransfer,
+    PeerFacts, PeerFigures, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges,
+    PeerRangesReply, PeerRetention, PeerStart, PeerStatus, PeerTransfer,
 };
-#[doc(hidden)]
-pub use request::{PeerFacts, PeerStart};
 pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, SnapshotChunk,
     SnapshotDone, SnapshotFile, SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,

@@ -89,7 +89,6 @@ pub struct PeerAlarms {
 /// What a broker reports about itself when it has changed, and every few seconds. Brokers before
 /// 0.4 refuse it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PeerFacts {
     /// Seconds from the start of its certificate's validity to the end.
     pub certificate_lifetime_s: u64,
@@ -99,7 +98,6 @@ pub struct PeerFacts {
 
 /// What a broker reports each second while it is catching up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PeerStart {
     /// The replicas of partitions that it has opened; `None` once it listens for clients.
     pub opened_replicas: Option<u32>,
@@ -176,7 +174,6 @@ pub struct PeerExpiredReply {
 
 /// The reply to [`PeerExpired`] in the request `PEER_RETENTION`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PeerRetention {
     /// The partitions that the receiver leads and could examine.
     pub partitions: Bounded<ExpiringRecords, 1024>,
@@ -192,7 +189,6 @@ impl PeerRetention {
 
 /// What lower retention limits would delete from one partition. Bytes are those of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExpiringRecords {
     /// The partition.
     pub partition: PartitionId,

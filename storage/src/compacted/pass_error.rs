@@ -8,7 +8,6 @@ use crate::file::Fault;
 
 /// Why a pass ended early. Everything that it had completed is valid.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PassError {
     /// The system is out of disk space, quota or file descriptors. A later pass resumes.
     #[error("temporarily unable to compact: {}: {source}", path.display())]

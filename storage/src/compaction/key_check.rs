@@ -15,7 +15,6 @@ pub struct KeyCheck {
 
 impl LogReader {
     /// Begins a check of the keys of the last pass, if there was one.
-    #[doc(hidden)]
     #[must_use]
     pub fn check_keys(&self) -> Option<KeyCheck> {
         let view = self.shared().compacted()?;

@@ -69,7 +69,6 @@ impl DiskStorage {
 
     /// Creates a storage that reports the same free space on every machine, so that a test does not
     /// depend on its host's disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_fixed_space() -> Self {
         Self {
@@ -85,7 +84,6 @@ impl DiskStorage {
     }
 
     /// The same storage, with its open files counted in an account.
-    #[doc(hidden)]
     #[must_use]
     pub fn counted_in(self, account: Arc<OpenFiles>) -> Self {
         Self {

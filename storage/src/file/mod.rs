@@ -76,7 +76,6 @@ pub struct DirEntry {
 }
 
 /// How busy the device of a volume is.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskLoad {
     /// How many flushes it has completed.
@@ -179,7 +178,6 @@ pub trait Storage: Debug + Send + Sync {
 
     /// The device and inode that a path leads to; `None` if it is missing, or the volume cannot
     /// tell.
-    #[doc(hidden)]
     fn inode(&self, _path: &Path) -> Option<(u64, u64)> {
         None
     }
@@ -225,7 +223,6 @@ pub trait Storage: Debug + Send + Sync {
     /// The size or interval at which code that uses this volume begins another batch, buffer or
     /// file. It is `usual`, except in the simulator, which chooses a value down to `least` so that
     /// its short histories cross the threshold.
-    #[doc(hidden)]
     fn threshold(&self, _name: &str, _least: u64, usual: u64) -> u64 {
         usual
     }
@@ -233,35 +230,29 @@ pub trait Storage: Debug + Send + Sync {
     /// Reports that a file could not be read, or with `InvalidData` that its content is wrong.
     /// Returns whether the file counts as damaged. Only the volume of a running broker keeps such
     /// reports. Never waits for the device.
-    #[doc(hidden)]
     fn report_unreadable(&self, _path: &Path, _error: &io::Error) -> bool {
         false
     }
 
     /// Whether [`Storage::report_unreadable`] has found that readers of this file fail.
-    #[doc(hidden)]
     fn is_damaged(&self, _path: &Path) -> bool {
         false
     }
 
     /// The files of a directory that were reported as unreadable, and not as intact since.
-    #[doc(hidden)]
     fn reported_files(&self, _dir: &Path) -> Vec<PathBuf> {
         Vec::new()
     }
 
     /// Withdraws the reports about a file.
-    #[doc(hidden)]
     fn report_intact(&self, _path: &Path) {}
 
     /// The account that counts this volume's open files; `None` if it observes no limit.
-    #[doc(hidden)]
     fn open_files(&self) -> Option<Arc<OpenFiles>> {
         None
     }
 
     /// How busy the device is, if this volume measures that. Never waits for the device.
-    #[doc(hidden)]
     fn disk_load(&self) -> DiskLoad {
         DiskLoad::default()
     }
@@ -321,13 +312,11 @@ pub trait File: Debug + Send + Sync {
 
     /// Whether `path` names another file than this one. False if the name is missing, or if the
     /// volume cannot tell.
-    #[doc(hidden)]
     fn differs_from(&self, _path: &Path) -> bool {
         false
     }
 
     /// Whether the file is known to have a name in some directory.
-    #[doc(hidden)]
     fn is_linked(&self) -> bool {
         false
     }

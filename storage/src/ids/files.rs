@@ -154,7 +154,6 @@ impl IdFiles {
     }
 
     /// Gives new and merged tables the filter of feature level 8, until the log is closed.
-    #[doc(hidden)]
     pub fn use_larger_filters(&self) {
         self.requests.lock().filter = FilterSize::Bits16;
     }

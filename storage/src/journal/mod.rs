@@ -142,7 +142,6 @@ impl Journal {
     pub const RECORD: ReplicaId = ReplicaId::new(u64::MAX - 1);
 
     /// The caller must stop appending to a generation before it has this length.
-    #[doc(hidden)]
     pub const GENERATION_BYTES_MAX: u64 = generation::BYTES_MAX;
 
     /// Reads the generations that the `saved` record names. Without a record there are none,
@@ -192,6 +191,9 @@ impl Journal {
     /// the log of this replica has lost in a crash. Every log that may have used the journal must
     /// be opened through it.
     ///
+    /// `saved` is the replica's record in the state log. Its term tells which copies cannot have
+    /// been replaced, so that a log which ends before them is damaged.
+    ///
     /// # Errors
     /// As [`open_log`](crate::open_log). The journal then keeps the entries.
     pub fn open_log(
@@ -199,59 +201,14 @@ impl Journal {
         dir: &Path,
         identity: LogIdentity,
         config: LogConfig,
-        committed: LogIndex,
-    ) -> Result<OpenedLog, OpenError> {
-        self.restore_log(dir, identity, config, committed, None, None)
-    }
-
-    /// As [`open_log`](Self::open_log), with the replica's record in the state log. Its term tells
-    /// which copies cannot have been replaced, so that a log which ends before them is damaged.
-    ///
-    /// # Errors
-    /// As [`open_log`](Self::open_log).
-    #[doc(hidden)]
-    pub fn open_replica(
-        &self,
-        dir: &Path,
-        identity: LogIdentity,
-        config: LogConfig,
         saved: Option<HardState>,
-    ) -> Result<OpenedLog, OpenError> {
-        self.open_observed(dir, identity, config, saved, None)
-    }
-
-    /// As [`Self::open_replica`], with an observer.
-    ///
-    /// # Errors
-    /// As [`Self::open_replica`].
-    #[doc(hidden)]
-    pub fn open_observed(
-        &self,
-        dir: &Path,
-        identity: LogIdentity,
-        config: LogConfig,
-        saved: Option<HardState>,
-        observer: Option<&mut dyn OpenObserver>,
-    ) -> Result<OpenedLog, OpenError> {
-        let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
-        let term = saved.map(|saved| saved.term);
-        self.restore_log(dir, identity, config, committed, term, observer)
-    }
-
-    fn restore_log(
-        &self,
-        dir: &Path,
-        identity: LogIdentity,
-        config: LogConfig,
-        committed: LogIndex,
-        term: Option<Term>,
         observer: Option<&mut dyn OpenObserver>,
     ) -> Result<OpenedLog, OpenError> {
         // Cloned, because they must stay in the journal until the log has flushed them.
         let copies = self.unrestored.lock().get(&identity.replica).cloned();
         let known = OpenContext {
-            committed,
-            term,
+            committed: saved.map_or(LogIndex::ZERO, |saved| saved.commit),
+            term: saved.map(|saved| saved.term),
             shared: None,
             is_recycled: false,
             copies: copies.as_deref().map(|copies| (identity, copies)),
@@ -353,7 +310,6 @@ impl Journal {
     ///
     /// # Errors
     /// As [`Self::rotate`].
-    #[doc(hidden)]
     pub fn rotate_reusing(
         &self,
         save: SaveRecord<'_>,

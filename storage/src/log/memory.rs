@@ -7,7 +7,6 @@ use super::writer::SCRATCH_KEPT;
 impl LogReader {
     /// An estimate of the bytes that the log keeps in memory: its segments with their indexes, the
     /// writer's buffer, new keys, and the filters of message ids. Does not block.
-    #[doc(hidden)]
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let tables = self.ids().tables().memory() + self.shared().keys.memory();
@@ -24,7 +23,6 @@ impl LogReader {
     }
 
     /// Frees the indexes of the sealed segments. A read loads the one that it needs again.
-    #[doc(hidden)]
     pub fn unload_indexes(&self) {
         let mut state = self.shared().state.write();
         let sealed = state.sealed.iter_mut();

@@ -38,7 +38,7 @@ pub use create::{create_log, log_exists, log_identity};
 pub use device_check::{CheckScope, DeviceCheck};
 pub use observer::OpenObserver;
 pub(crate) use open::{OpenContext, open_with};
-pub use open::{OpenedLog, Recovery, open_committed_log, open_log, open_observed_log};
+pub use open::{OpenedLog, Recovery, open_committed_log, open_log};
 pub use reader::{LogReader, ReadOutcome, SegmentInfo};
 pub use recovery::TornTail;
 pub(crate) use retired::RetiredLog;

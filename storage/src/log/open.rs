@@ -109,7 +109,7 @@ pub fn open_log(
     dir: &Path,
     config: LogConfig,
 ) -> Result<OpenedLog, OpenError> {
-    open_committed_log(storage, dir, config, LogIndex::ZERO)
+    open_committed_log(storage, dir, config, LogIndex::ZERO, None)
 }
 
 /// As [`open_log`], but the log must hold all entries up to `committed`; one that ends earlier is
@@ -122,35 +122,13 @@ pub fn open_committed_log(
     dir: &Path,
     config: LogConfig,
     committed: LogIndex,
-) -> Result<OpenedLog, OpenError> {
-    open_with(
-        storage,
-        dir,
-        config,
-        OpenContext {
-            committed,
-            ..OpenContext::default()
-        },
-        None,
-    )
-}
-
-/// As [`open_committed_log`], with an observer.
-///
-/// # Errors
-/// As [`open_log`].
-pub fn open_observed_log(
-    storage: &Arc<dyn Storage>,
-    dir: &Path,
-    config: LogConfig,
-    committed: LogIndex,
-    observer: &mut dyn OpenObserver,
+    observer: Option<&mut dyn OpenObserver>,
 ) -> Result<OpenedLog, OpenError> {
     let known = OpenContext {
         committed,
         ..OpenContext::default()
     };
-    open_with(storage, dir, config, known, Some(observer))
+    open_with(storage, dir, config, known, observer)
 }
 
 /// What is known of a log before it is opened.

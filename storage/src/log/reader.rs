@@ -96,7 +96,6 @@ impl LogReader {
     }
 
     /// The directory of the log.
-    #[doc(hidden)]
     #[must_use]
     pub fn dir(&self) -> &std::path::Path {
         &self.shared.dir
@@ -192,7 +191,6 @@ impl LogReader {
     }
 
     /// The bytes that [`Self::read`] would allocate, if an index in memory says so.
-    #[doc(hidden)]
     #[must_use]
     pub fn read_len(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<u64> {
         match self.plan(&ReadTarget::Offsets(from, until), bytes_max) {
@@ -318,7 +316,6 @@ impl LogReader {
     ///
     /// # Errors
     /// As for [`Self::entries`].
-    #[doc(hidden)]
     pub fn roller_before(
         &self,
         index: LogIndex,

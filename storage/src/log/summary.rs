@@ -46,7 +46,6 @@ pub struct SummaryWriter {
 
 impl LogWriter {
     /// Prepares the summary of a log that gets no more entries; `None` if a scan costs no more.
-    #[doc(hidden)]
     #[must_use]
     pub fn summary(&self) -> Option<SummaryWriter> {
         let scanned_max = self

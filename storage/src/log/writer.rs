@@ -200,7 +200,6 @@ impl LogWriter {
     }
 
     /// Keeps the next few flushes from writing zeros ahead of the log, for a disk that is busy.
-    #[doc(hidden)]
     pub const fn postpone_zeros(&mut self) {
         self.active_file.preallocation.postpone();
     }

@@ -7,7 +7,6 @@ use crate::file::Fault;
 
 /// Why a state log was not opened.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StateLogError {
     /// Durable records are damaged. Votes may be lost, so the broker must not start with this file.
     #[error("{} is damaged at byte {position}: {why}; replace this broker's storage", path.display())]

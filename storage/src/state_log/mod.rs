@@ -73,23 +73,13 @@ pub struct StateLog {
 impl StateLog {
     /// Opens a state log, or creates it with its directories. The states found are first rewritten
     /// to a new file, so all states that this returns are durable.
-    ///
-    /// # Errors
-    /// The file is damaged, or the operating system reports an error.
-    pub fn open(
-        storage: &Arc<dyn Storage>,
-        path: &Path,
-    ) -> Result<(Self, HardStates), StateLogError> {
-        Self::open_at(storage, &path.to_owned().into())
-    }
-
-    /// As [`open`](Self::open), but also checks that the file belongs to its data directory and is
-    /// not an older copy.
+    /// A location of a data directory also checks that the file belongs to it, and is not an older
+    /// copy.
     ///
     /// # Errors
     /// The file is missing or damaged, older than the directory or of another directory, or the
     /// operating system reports an error.
-    pub fn open_at(
+    pub fn open(
         storage: &Arc<dyn Storage>,
         location: &StateLogLocation,
     ) -> Result<(Self, HardStates), StateLogError> {
@@ -386,7 +376,7 @@ mod tests {
     }
 
     fn reopen(storage: &Arc<dyn Storage>) -> (StateLog, HardStates) {
-        StateLog::open(storage, Path::new(PATH)).unwrap()
+        StateLog::open(storage, &PathBuf::from(PATH).into()).unwrap()
     }
 
     #[test]
@@ -427,7 +417,7 @@ mod tests {
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x10;
             memory.plant(Path::new(PATH), &flipped);
-            let found = StateLog::open(&storage, Path::new(PATH));
+            let found = StateLog::open(&storage, &PathBuf::from(PATH).into());
             if at < last {
                 assert!(
                     matches!(found, Err(StateLogError::Damaged { .. })),
@@ -454,7 +444,7 @@ mod tests {
             let bytes = memory.contents(Path::new(PATH)).unwrap();
             let refused = |bytes: &[u8]| {
                 memory.plant(Path::new(PATH), bytes);
-                let found = StateLog::open(&storage, Path::new(PATH));
+                let found = StateLog::open(&storage, &PathBuf::from(PATH).into());
                 matches!(found, Err(StateLogError::Damaged { .. }))
             };
             for at in 0..bytes.len() {

@@ -40,12 +40,12 @@ impl Broker {
     }
 
     fn start(storage: &Arc<dyn Storage>) -> Result<Self, Box<dyn std::error::Error>> {
-        let (states, saved) = StateLog::open(storage, Path::new(STATES))?;
+        let (states, saved) = StateLog::open(storage, &PathBuf::from(STATES).into())?;
         let record = saved.get(&Journal::RECORD).copied();
         let journal = Journal::open(storage, Path::new(JOURNAL), record, 77)?;
         let saved = saved.get(&IDENTITY.replica).copied();
         Ok(Self {
-            log: journal.open_replica(&dir(), IDENTITY, config(SEGMENT), saved),
+            log: journal.open_log(&dir(), IDENTITY, config(SEGMENT), saved, None),
             journal,
             states: RefCell::new(states),
             term: saved.map_or(0, |saved| saved.term.get()),

@@ -72,7 +72,7 @@ fn files_of_version_1_can_be_read() {
         [(index(1), Term::new(1)), (index(7), Term::new(3))]
     );
     assert_eq!(opened.reader.segments().len(), 2);
-    let (_, states) = StateLog::open(&storage, Path::new("state/0.log")).unwrap();
+    let (_, states) = StateLog::open(&storage, &PathBuf::from("state/0.log").into()).unwrap();
     assert_eq!(states[&ReplicaId::new(3)], golden_state());
     let broker = quorate_protocol::BrokerId::new(4);
     let opened = DataDir::open(&storage, Path::new("."), (broker, "blue"), 9).unwrap();
@@ -104,11 +104,11 @@ fn state_log_of_version_2_is_read_and_written_unchanged() {
     let (old, storage) = memory();
     storage.create_dir(Path::new("state")).unwrap();
     old.plant(path, &std::fs::read(&kept).unwrap());
-    let (log, states) = StateLog::open(&storage, path).unwrap();
+    let (log, states) = StateLog::open(&storage, &path.to_owned().into()).unwrap();
     assert_eq!(states[&ReplicaId::new(3)], golden_state());
     drop(log);
     let (fresh, storage) = memory();
-    let (mut log, _) = StateLog::open(&storage, path).unwrap();
+    let (mut log, _) = StateLog::open(&storage, &path.to_owned().into()).unwrap();
     log.write(&[(ReplicaId::new(3), golden_state())], true)
         .unwrap();
     assert_eq!(fresh.contents(path), Some(std::fs::read(kept).unwrap()));

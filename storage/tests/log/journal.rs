@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::{LogIndex, ReplicaId, Term};
+use quorate_protocol::{ReplicaId, Term};
 use quorate_storage::{
     Crash, DiskStorage, Entry, HardState, Journal, JournalWrite, LogIdentity, OpenError, OpenedLog,
     SimulatedStorage, StateLog, Storage, WriteError, create_log,
@@ -64,17 +64,11 @@ impl Shard {
 
     fn open_sized(storage: &Arc<dyn Storage>, logs: usize, segment: u64) -> Result<Self, String> {
         let (states, saved) =
-            StateLog::open(storage, Path::new("state/partitions")).map_err(failed)?;
+            StateLog::open(storage, &PathBuf::from("state/partitions").into()).map_err(failed)?;
         let saved = saved.get(&Journal::RECORD).copied();
         let journal = Journal::open(storage, Path::new(ROOT), saved, 77).map_err(failed)?;
-        let open = |log| {
-            journal.open_log(
-                &log_dir(log),
-                identity(log),
-                config(segment),
-                LogIndex::ZERO,
-            )
-        };
+        let open =
+            |log| journal.open_log(&log_dir(log), identity(log), config(segment), None, None);
         let logs = (0..logs).map(open).collect::<Result<_, _>>();
         Ok(Self {
             logs: logs.map_err(failed)?,
@@ -354,8 +348,14 @@ fn journal_takes_no_append_after_its_record_found_no_space() {
 fn commit_hint_is_checked_after_the_entries_are_restored() {
     let (_, storage, _) = after_power_cut();
     let journal = Shard::open(&storage, 0).unwrap().journal;
-    let open =
-        |committed| journal.open_log(&log_dir(0), identity(0), config(SEGMENT), index(committed));
+    let open = |committed| {
+        let saved = HardState {
+            term: Term::new(1),
+            vote: ReplicaId::new(0),
+            commit: index(committed),
+        };
+        journal.open_log(&log_dir(0), identity(0), config(SEGMENT), Some(saved), None)
+    };
     assert!(matches!(open(5), Err(OpenError::Damaged { .. })));
     assert_eq!(open(4).unwrap().recovery.last_index, index(4));
 }
@@ -494,7 +494,7 @@ fn missing_or_damaged_journal_is_refused() {
 #[test]
 fn older_journal_and_that_of_another_directory_are_refused() {
     let (_, storage, _) = after_power_cut();
-    let saved = StateLog::open(&storage, Path::new("state/partitions"))
+    let saved = StateLog::open(&storage, &PathBuf::from("state/partitions").into())
         .unwrap()
         .1[&Journal::RECORD];
     let open = |saved| Journal::open(&storage, Path::new(ROOT), Some(saved), 1);

@@ -196,7 +196,7 @@ fn rewrite_of_the_state_log_survives_two_crashes() {
         4,
         || {
             let (memory, storage) = memory();
-            let (mut log, _) = StateLog::open(&storage, path).unwrap();
+            let (mut log, _) = StateLog::open(&storage, &path.to_owned().into()).unwrap();
             log.write(&durable, true).unwrap();
             log.write(&unflushed, false).unwrap();
             memory.crash(Crash::Process);
@@ -204,14 +204,14 @@ fn rewrite_of_the_state_log_survives_two_crashes() {
             (memory, ())
         },
         |storage| {
-            let opened = StateLog::open(storage, path);
+            let opened = StateLog::open(storage, &path.to_owned().into());
             opened
                 .map(|(_, states)| kept.borrow_mut().extend(states))
                 .is_ok()
         },
         |storage, (), what| {
-            let (_, states) =
-                StateLog::open(storage, path).unwrap_or_else(|error| panic!("{what}: {error}"));
+            let (_, states) = StateLog::open(storage, &path.to_owned().into())
+                .unwrap_or_else(|error| panic!("{what}: {error}"));
             assert!(has_votes(&states, &kept.borrow()), "{what}");
         },
     );
@@ -231,7 +231,7 @@ fn start_of_peer(number: u64) -> KnownStart {
 /// the votes.
 fn start(storage: &Arc<dyn Storage>, id: u64) -> Option<(FolderStart, HardStates)> {
     let data = DataDir::open(storage, Path::new(ROOT), (BrokerId::new(1), "test"), id).ok()?;
-    let (_, states) = StateLog::open_at(storage, &data.state_log("partitions", true)).ok()?;
+    let (_, states) = StateLog::open(storage, &data.state_log("partitions", true)).ok()?;
     data.confirm(storage).ok()?;
     let noted = KnownStarts::load(storage, data.root()).note(BrokerId::new(2), start_of_peer(id));
     noted.then(|| (data.identity().starts.current(), states))
@@ -249,7 +249,7 @@ fn files_of_the_data_directory_survive_two_crashes() {
         starts,
     };
     let data = DataDir::init(&storage, root, identity).unwrap();
-    let (mut log, _) = StateLog::open_at(&storage, &data.state_log("partitions", false)).unwrap();
+    let (mut log, _) = StateLog::open(&storage, &data.state_log("partitions", false)).unwrap();
     log.write(&votes(3, 2), true).unwrap();
     data.confirm(&storage).unwrap();
     let known = KnownStarts::load(&storage, root);
@@ -271,7 +271,7 @@ fn files_of_the_data_directory_survive_two_crashes() {
         4,
         || {
             let (memory, storage) = memory();
-            StateLog::open(&storage, &root.join("state/partitions")).unwrap();
+            StateLog::open(&storage, &root.join("state/partitions").into()).unwrap();
             files
                 .iter()
                 .for_each(|(path, bytes)| memory.plant(path, bytes));

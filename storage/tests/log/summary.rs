@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_storage::{
     CheckScope, Checkpoint, Crash, DeviceCheck, Entry, LogIdentity, LogReader, OpenError,
     OpenObserver, OpenedLog, SegmentRoller, SimulatedStorage, Storage, frame_len,
-    open_observed_log,
+    open_committed_log,
 };
 
 use crate::fixture::{
@@ -62,7 +62,7 @@ fn close(log: OpenedLog) -> Option<()> {
 
 fn observe(storage: &Arc<dyn Storage>) -> Result<(OpenedLog, Observed), OpenError> {
     let mut seen = Observed::default();
-    let log = open_observed_log(storage, &dir(), config(SEGMENT), index(0), &mut seen)?;
+    let log = open_committed_log(storage, &dir(), config(SEGMENT), index(0), Some(&mut seen))?;
     Ok((log, seen))
 }
 

@@ -490,7 +490,7 @@ fn log_that_ends_before_a_known_commit_is_damage() {
     let sample = Sample::new();
     let committed = |index| {
         let config = config(1 << 20);
-        open_committed_log(&sample.storage, &dir(), config, LogIndex::new(index))
+        open_committed_log(&sample.storage, &dir(), config, LogIndex::new(index), None)
     };
     let last = sample.entries[4].index.get();
     let before = sample.memory.contents(&segment(2));

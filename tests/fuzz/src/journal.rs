@@ -45,7 +45,7 @@ impl Shard {
         replica: Option<HardState>,
     ) -> Result<Self, OpenError> {
         let journal = Journal::open(storage, Path::new(ROOT), record, 77)?;
-        let log = journal.open_replica(Path::new(LOG), IDENTITY, log::CONFIG, replica)?;
+        let log = journal.open_log(Path::new(LOG), IDENTITY, log::CONFIG, replica, None)?;
         Ok(Self { journal, log })
     }
 

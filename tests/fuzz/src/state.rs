@@ -1,6 +1,6 @@
 //! Fuzzes the state log, which holds the votes, and the identity file of a data directory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::BrokerId;
@@ -36,9 +36,9 @@ pub(crate) fn run(input: &[u8]) {
     }
     memory.plant(Path::new(STATES), &bytes);
     // Opening rewrites the log; a second opening must find the same votes.
-    if let Ok((log, found)) = StateLog::open(&storage, Path::new(STATES)) {
+    if let Ok((log, found)) = StateLog::open(&storage, &PathBuf::from(STATES).into()) {
         drop(log);
-        let (_, again) = StateLog::open(&storage, Path::new(STATES))
+        let (_, again) = StateLog::open(&storage, &PathBuf::from(STATES).into())
             .expect("a rewritten state log can be opened");
         assert_eq!(found, again);
     }

@@ -28,7 +28,6 @@ const USES_PER_COMMAND_MAX: usize = 1_024;
 
 impl Metadata {
     /// The stored time at which a consumer group was last used.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_use_of(&self, group: ConsumerGroupId) -> Option<u64> {
         let state = self.shared.applied.state.read();
@@ -144,16 +143,6 @@ impl Metadata {
     /// # Errors
     /// A setting is not valid or cannot change, the group to change does not exist, the one to
     /// create exists with other settings, or the change was not committed.
-    pub async fn set_consumer_group(
-        &self,
-        wanted: &SetGroup,
-        by: &Principal,
-    ) -> Result<GroupSet, MetadataError> {
-        let defaults = GroupDefaults::LimitedWithDeadLetter;
-        self.create_or_alter_group(wanted, by, defaults).await
-    }
-
-    /// [`Self::set_consumer_group`] for a client of any version.
     pub(crate) async fn create_or_alter_group(
         &self,
         wanted: &SetGroup,

@@ -72,7 +72,6 @@ impl Metadata {
     }
 
     /// Whether the login that was made with the link of this SHA-256 lasts.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_login(&self, link: &str) -> bool {
         // A revocation that was restored or mirrored has removed no login.
@@ -91,7 +90,6 @@ impl Metadata {
     ///
     /// # Errors
     /// The change was not committed.
-    #[doc(hidden)]
     pub async fn remove_login(&self, link: &str) -> Result<(), MetadataError> {
         let hash = login_key(link);
         let removed = self.try_gateway_change(GatewayCommand::Remove { hash });

@@ -121,7 +121,6 @@ impl State {
 
 impl Topology {
     /// The pattern and the limits of each topic quota.
-    #[doc(hidden)]
     pub fn topic_limits(&self) -> impl Iterator<Item = (&str, TopicLimits)> {
         let quotas = self.topic_quotas.by_pattern.iter();
         quotas.map(|(pattern, quota)| (pattern.as_str(), quota.limits))

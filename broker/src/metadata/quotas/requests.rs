@@ -90,7 +90,6 @@ impl Metadata {
 ///
 /// # Errors
 /// The pattern or a rate is not valid.
-#[doc(hidden)]
 pub fn check_quota(wanted: &ChangeQuota) -> Result<(), String> {
     check_principals(wanted.principals.as_str())
         .map_err(|error| format!("{error}; the name of a quota on topics begins with `topic:`"))?;
@@ -107,7 +106,6 @@ pub fn check_quota(wanted: &ChangeQuota) -> Result<(), String> {
 ///
 /// # Errors
 /// The pattern or a limit is not valid.
-#[doc(hidden)]
 pub fn check_topic_quota(wanted: &ChangeTopicQuota) -> Result<(), String> {
     let pattern = wanted.pattern.as_str();
     // `*` may stand for a letter, so the rest follows the rules of names.

@@ -16,7 +16,6 @@ const CONFIRM_TIME_MAX: Duration = Duration::from_secs(1);
 /// How often the gateway checks its streams while this broker is behind.
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-#[doc(hidden)]
 impl Metadata {
     /// Returns once this broker has applied every change that was committed before the call. Cancel
     /// safe.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{
     BatchBuilder, BatchIdentity, BrokerId, ByteSize, CreateTopic, DraftBatch, FEATURE_LEVELS,
     HybridTime, MessageId, Offset, PartitionId, ProducerEpoch, ProducerId, RecordDraft, Sequence,
@@ -165,7 +166,7 @@ impl TestMachine {
             tracker: tracker.clone(),
             stop: stop.clone(),
         };
-        let metadata = Metadata::start(self.config(fresh), environment).await?;
+        let metadata = Metadata::start(self.config(fresh), "", Arc::default(), environment).await?;
         let clock = self.clock.clone();
         Ok(TestBroker {
             metadata,
@@ -227,7 +228,12 @@ impl TestMachine {
             peers: None,
             metrics: Arc::default(),
         };
-        Replication::start(environment, ReplicationConfig::default()).unwrap()
+        Replication::start(
+            environment,
+            ReplicationConfig::default(),
+            &MemoryAccount::default(),
+        )
+        .unwrap()
     }
 }
 

@@ -206,22 +206,6 @@ impl Partition {
             .await
     }
 
-    /// As [`Self::append`], but refuses the batch unless the newest record of its key is the
-    /// expected one; `None`: unless the key has no record, or a tombstone.
-    ///
-    /// # Errors
-    /// As for [`Self::append`], and if the newest record cannot be searched.
-    pub async fn append_after_newest(
-        &self,
-        draft: DraftBatch,
-        expected: Option<Offset>,
-        now_micros: u64,
-        early: bool,
-    ) -> Result<PendingAppend, AppendError> {
-        let condition = self.newest_condition(&draft, expected, now_micros).await?;
-        self.append_if(draft, Some(condition), early, None).await
-    }
-
     /// Searches the newest record with the key of a batch, which expects a certain one.
     pub(crate) async fn newest_condition(
         &self,

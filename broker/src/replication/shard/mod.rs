@@ -229,7 +229,6 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Whether a group's replica is idle, and broker heartbeats stand for its heartbeats.
-    #[doc(hidden)]
     pub fn is_enrolled(&self, group: GroupId) -> bool {
         self.idle.enrolled.get(group).is_some()
     }

@@ -113,7 +113,6 @@ fn swap(
         }
         Err(InstallError::Open(error)) => Err(of_open(error)),
         Err(InstallError::Fatal { path, source }) => Err(of_volume(path, &source)),
-        Err(other) => Err(SwapFailure::Replica(Halt::Broken(other.to_string()))),
     }
 }
 

@@ -171,7 +171,7 @@ impl Node {
         let room = self.tail_bytes_max as usize;
         let saved = io.saved(replica(self.id));
         let (recovered, files) =
-            recover(&volume, &spec, saved, TestMachine::default(), room).unwrap();
+            recover(&volume, None, &spec, saved, TestMachine::default(), room).unwrap();
         self.check(&recovered);
         let reader = files.reader.clone();
         io.open(&spec, files);

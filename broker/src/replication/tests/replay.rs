@@ -62,14 +62,14 @@ fn spec() -> GroupSpec {
 #[test]
 fn replay_passes_a_state_that_fits_into_no_checkpoint() {
     let storage: Arc<dyn Storage> = Arc::new(SimulatedStorage::inline());
-    let (_, mut files) = recover(&storage, &spec(), None, TestMachine::default(), 0).unwrap();
+    let (_, mut files) = recover(&storage, None, &spec(), None, TestMachine::default(), 0).unwrap();
     files.writer.write(&[0, 1, 2].map(entry), true).unwrap();
     files.writer.close().unwrap();
     let machine = TestMachine {
         too_large_at: Some(1),
         ..TestMachine::default()
     };
-    let (recovered, files) = recover(&storage, &spec(), None, machine, 0).unwrap();
+    let (recovered, files) = recover(&storage, None, &spec(), None, machine, 0).unwrap();
     assert_eq!(recovered.machine.count, 3);
     assert_eq!(
         files.checkpoints.indices().unwrap(),
@@ -82,7 +82,7 @@ fn checkpoints_of_a_replay_survive_two_crashes() {
     let spec = spec();
     let entries = [0, 1, 2].map(entry);
     let open =
-        |storage: &Arc<dyn Storage>| recover(storage, &spec, None, TestMachine::default(), 0);
+        |storage: &Arc<dyn Storage>| recover(storage, None, &spec, None, TestMachine::default(), 0);
     let prepare = || {
         let memory = Arc::new(SimulatedStorage::inline());
         let (_, mut files) = open(&(memory.clone() as _)).unwrap();

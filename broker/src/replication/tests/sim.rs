@@ -510,7 +510,7 @@ impl Sim {
         let mut hard = swap.hard;
         hard.commit = opened.recovery.last_index;
         drop(opened);
-        let (mut states, _) = StateLog::open(&volume, std::path::Path::new("/state.log")).unwrap();
+        let (mut states, _) = StateLog::open(&volume, &PathBuf::from("/state.log").into()).unwrap();
         states.write(&[(replica(id), hard)], true).unwrap();
         drop(states);
         node.shadow.terms.clear();

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{ByteSize, GroupId, GroupTag, LogIndex, Offset, ReplicaId};
 use quorate_storage::{
     Crash, DiskStorage, IoPool, LogConfig, ReadMode, ReadOutcome, SimulatedStorage, Storage,
@@ -47,7 +48,12 @@ fn start_on(storage: Arc<dyn Storage>, state_log: &str) -> Replication<TestMachi
         peers: None,
         metrics: Arc::default(),
     };
-    Replication::start(environment, ReplicationConfig::default()).unwrap()
+    Replication::start(
+        environment,
+        ReplicationConfig::default(),
+        &MemoryAccount::default(),
+    )
+    .unwrap()
 }
 
 fn run(test: impl Future<Output = ()>) {
@@ -373,7 +379,12 @@ fn panic_of_the_shard_outside_a_replica_poisons_the_volume() {
             peers: None,
             metrics: Arc::default(),
         };
-        let replication = Replication::start(environment, ReplicationConfig::default()).unwrap();
+        let replication = Replication::start(
+            environment,
+            ReplicationConfig::default(),
+            &MemoryAccount::default(),
+        )
+        .unwrap();
         started.set(()).unwrap();
         let mut poisoned = replication.poisoned();
         drop(

@@ -1,5 +1,7 @@
 //! Describes requests for the cluster's history and the audit log.
 
+use std::time::Duration;
+
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Access, ChangeAccessRules, ChangeBalancing, ClientRequest, ClusterChange, ClusterChangeKind,
@@ -8,7 +10,7 @@ use quorate_protocol::{
 
 use crate::audit::AuditedAction;
 use crate::metadata::GATEWAY_TOKEN_ID_DIGITS;
-use crate::session::requests::quotas;
+use crate::session::requests::{groups, quotas};
 
 /// Whether the audit log records a request even if it is allowed.
 pub(super) fn is_audited(request: &ClientRequest) -> bool {
@@ -24,6 +26,9 @@ fn is_change(request: &ClientRequest) -> bool {
         ClientRequest::DeleteRecords(wanted, _) => wanted.dry_run,
         ClientRequest::ChangeGroup(wanted, _) => wanted.dry_run,
         ClientRequest::DropParked(wanted, _) => wanted.dry_run,
+        ClientRequest::ResetGroup(wanted, _) | ClientRequest::ReplayGroup(wanted, _) => {
+            wanted.dry_run
+        }
         ClientRequest::ClusterChange(wanted, _) => wanted.dry_run,
         ClientRequest::ChangeAccessRules(wanted, _) => wanted.dry_run,
         ClientRequest::TryAccessRules(wanted, _) => wanted.change.dry_run,
@@ -50,34 +55,6 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
                 .iter()
                 .map(|(name, value)| format!("{name}={value}"));
             *detail = settings.collect::<Vec<_>>().join(" ");
-        }
-        ClientRequest::ChangeGroup(wanted, _) => {
-            *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase();
-            if wanted.kind == GroupChangeKind::RESET {
-                *detail = position(wanted.topic.as_str(), None, wanted.start);
-            }
-        }
-        ClientRequest::SurveyGroup(wanted, _) if wanted.for_change => {
-            rpc::CHANGE_GROUP.spec.audit_name.clone_into(name);
-        }
-        ClientRequest::SetGroup(wanted, _) => {
-            if wanted.create {
-                "group.create".clone_into(name);
-            }
-            let settings = wanted
-                .settings
-                .iter()
-                .map(|setting| format!("{}={}", setting.name, setting.value));
-            *detail = settings.collect::<Vec<_>>().join(" ");
-        }
-        ClientRequest::DropParked(wanted, _) => {
-            let offsets: Vec<_> = wanted.offsets.iter().map(ToString::to_string).collect();
-            *detail = format!(
-                "{}/{}@{}",
-                wanted.at.topic,
-                wanted.at.partition,
-                offsets.join(",")
-            );
         }
         ClientRequest::ClusterChange(wanted, _) => {
             *name = format!("cluster.{:?}", wanted.kind).to_ascii_lowercase();
@@ -107,17 +84,70 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
             *detail = quotas::limits(wanted);
         }
         ClientRequest::ChangeBalancing(wanted, _) => describe_balancing(wanted, &mut action),
-        _ => describe_token(request, &mut action),
+        ClientRequest::ChangeTopicQuota(wanted, _) => {
+            quotas::describe_topic_quota(wanted, &mut action)
+        }
+        ClientRequest::DeleteProducerNames(wanted, _) => {
+            *on = wanted.principal.to_string();
+            *detail = wanted.pattern.to_string();
+        }
+        _ => {
+            describe_group(request, &mut action);
+            describe_token(request, &mut action);
+        }
     }
     action
 }
 
+fn describe_group(request: &ClientRequest, action: &mut AuditedAction) {
+    let AuditedAction { name, detail, .. } = action;
+    match request {
+        ClientRequest::ChangeGroup(wanted, _) => {
+            *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase();
+            if wanted.kind == GroupChangeKind::RESET {
+                *detail = position(wanted.topic.as_str(), None, wanted.start);
+            }
+        }
+        ClientRequest::SurveyGroup(wanted, _) if wanted.for_change => {
+            rpc::CHANGE_GROUP.spec.audit_name.clone_into(name);
+        }
+        ClientRequest::SetGroup(wanted, _) => {
+            if wanted.create {
+                "group.create".clone_into(name);
+            }
+            let settings = wanted
+                .settings
+                .iter()
+                .map(|setting| format!("{}={}", setting.name, setting.value));
+            *detail = settings.collect::<Vec<_>>().join(" ");
+        }
+        ClientRequest::DropParked(wanted, _) => {
+            let offsets: Vec<_> = wanted.offsets.iter().map(ToString::to_string).collect();
+            *detail = format!(
+                "{}/{}@{}",
+                wanted.at.topic,
+                wanted.at.partition,
+                offsets.join(",")
+            );
+        }
+        ClientRequest::RetryJob(wanted, _)
+        | ClientRequest::FinishJob(wanted, _)
+        | ClientRequest::ParkJob(wanted, _) => *detail = groups::record_of(wanted),
+        ClientRequest::ResetGroup(wanted, _) | ClientRequest::ReplayGroup(wanted, _) => {
+            *detail = position(wanted.topic.as_str(), wanted.partition, wanted.start);
+        }
+        ClientRequest::PauseGroup(wanted, _) => {
+            if let Some(time_ms) = wanted.time_ms {
+                *detail = format!("for {:?}", Duration::from_millis(time_ms));
+            }
+        }
+        ClientRequest::AddGroupTopic(wanted, _) => *detail = wanted.topic.to_string(),
+        _ => {}
+    }
+}
+
 /// Where a reset or a replay starts, such as `jobs/0 at offset:17`.
-pub(super) fn position(
-    topic: &str,
-    partition: Option<PartitionId>,
-    start: StartPosition,
-) -> String {
+fn position(topic: &str, partition: Option<PartitionId>, start: StartPosition) -> String {
     let start = match Start::try_from(start) {
         Ok(Start::Earliest) => "earliest".to_owned(),
         Ok(Start::Latest) => "latest".to_owned(),

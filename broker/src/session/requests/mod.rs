@@ -24,9 +24,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::ClientMeanWaits;
 use quorate_protocol::{
-    Access, AddedRequest, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller,
+    Access, Blob, Body, ClientMeanWaits, ClientRequest, DecodeError, ErrorCode, ForCaller,
     GroupChangeKind, Op, OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
 };
 
@@ -45,112 +44,25 @@ const LATE_AFTER: Duration = Duration::from_secs(1);
 
 type ReplyBody = Result<Blob<1_000_000>, Refusal>;
 
-/// A request of any operation.
-enum DecodedRequest {
-    Client(Box<ClientRequest>),
-    Added(Box<AddedRequest>),
-}
-
-impl DecodedRequest {
-    fn of(op: Op, body: &[u8]) -> Result<Option<Self>, DecodeError> {
-        Ok(match ClientRequest::decode(op, body)? {
-            Some(request) => Some(Self::Client(Box::new(request))),
-            None => AddedRequest::decode(op, body)?
-                .map(Box::new)
-                .map(Self::Added),
-        })
-    }
-
-    fn row(&self) -> (OpSpec, Resource<'_>) {
-        match self {
-            Self::Client(request) => (request.spec(), request.resource()),
-            Self::Added(request) => (request.spec(), request.resource()),
-        }
-    }
-
-    fn is_audited(&self) -> bool {
-        match self {
-            Self::Client(request) => audited::is_audited(request),
-            Self::Added(request) => match &**request {
-                AddedRequest::ResetGroup(wanted, _) | AddedRequest::ReplayGroup(wanted, _) => {
-                    !wanted.dry_run
-                }
-                other => other.spec().effect == OpEffect::Change,
-            },
-        }
-    }
-
-    fn action(&self, session: &Session, access: Access<'_>) -> AuditedAction {
-        match self {
-            Self::Client(request) => {
-                let mut action = audited::action(request, access);
-                if matches!(**request, ClientRequest::JoinCluster(..)) {
-                    action.on = join::holder_of_token(session).unwrap_or_default();
-                }
-                action
-            }
-            Self::Added(request) => {
-                let request = &**request;
-                let mut action = AuditedAction::new(request.spec().audit_name, access);
-                if let AddedRequest::ChangeTopicQuota(wanted, _) = request {
-                    quotas::describe_topic_quota(wanted, &mut action);
-                }
-                if let AddedRequest::RetryJob(wanted, _)
-                | AddedRequest::FinishJob(wanted, _)
-                | AddedRequest::ParkJob(wanted, _) = request
-                {
-                    action.detail = groups::record_of(wanted);
-                }
-                if let AddedRequest::ResetGroup(wanted, _) | AddedRequest::ReplayGroup(wanted, _) =
-                    request
-                {
-                    action.detail =
-                        audited::position(wanted.topic.as_str(), wanted.partition, wanted.start);
-                }
-                if let AddedRequest::PauseGroup(wanted, _) = request
-                    && let Some(time_ms) = wanted.time_ms
-                {
-                    action.detail = format!("for {:?}", Duration::from_millis(time_ms));
-                }
-                if let AddedRequest::AddGroupTopic(wanted, _) = request {
-                    action.detail = wanted.topic.to_string();
-                }
-                if let AddedRequest::DeleteProducerNames(wanted, _) = request {
-                    action.on = wanted.principal.to_string();
-                    action.detail = wanted.pattern.to_string();
-                }
-                action
-            }
-        }
-    }
-}
-
 /// Executes a request and returns the reply, also for an error or a timeout.
 pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedReply {
     let (session, wanted) = match decode(session, request) {
         Ok(decoded) => decoded,
         Err(refusal) => return TaggedReply::new(reply(request.correlation, Err(refusal))),
     };
-    let page = match &wanted {
-        DecodedRequest::Added(added) if let AddedRequest::ListTopicPage(page, _) = &**added => {
-            Some(page)
-        }
+    let page = match &*wanted {
+        ClientRequest::ListTopicPage(page, _) => Some(page),
         _ => None,
     };
-    let lists_topics = page.is_some()
-        || matches!(&wanted, DecodedRequest::Client(wanted) if matches!(**wanted, ClientRequest::ListTopics(..)));
+    let lists_topics = page.is_some() || matches!(*wanted, ClientRequest::ListTopics(..));
     let before = lists_topics.then(|| session.service().topology());
     let mean_waits = Mutex::default();
     let outcome = run(&session, request, &wanted, &mean_waits).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
     if tagged.reply.code.is_ok() && session.knows_tagged_fields() {
-        if let DecodedRequest::Client(wanted) = &wanted {
-            add_fields(&session, wanted, &mut tagged);
-        }
-        if let DecodedRequest::Added(added) = &wanted
-            && let AddedRequest::ListJobDetails(wanted, _) = &**added
-        {
+        add_fields(&session, &wanted, &mut tagged);
+        if let ClientRequest::ListJobDetails(wanted, _) = &*wanted {
             Box::pin(groups::add_job_retries(&session, wanted, &mut tagged)).await;
         }
         if let Some(waits) = mean_waits.into_inner() {
@@ -215,7 +127,7 @@ pub(super) fn reply(correlation: u64, outcome: ReplyBody) -> Reply {
 fn decode(
     session: &Arc<Session>,
     request: &Request,
-) -> Result<(Arc<Session>, DecodedRequest), Refusal> {
+) -> Result<(Arc<Session>, Box<ClientRequest>), Refusal> {
     let malformed = |error: DecodeError| Refusal::new(error.code(), error.to_string());
     let (session, op, body) = match request.op {
         Op::FOR_CALLER => {
@@ -228,22 +140,23 @@ fn decode(
         }
         op => (Arc::clone(session), op, request.body.clone()),
     };
-    let wanted = DecodedRequest::of(op, body.as_bytes()).map_err(malformed)?;
+    let wanted = ClientRequest::decode(op, body.as_bytes()).map_err(malformed)?;
     let wanted = wanted.ok_or_else(|| invalid(format!("unknown request {op:?}")))?;
-    Ok((session, wanted))
+    Ok((session, Box::new(wanted)))
 }
 
 async fn run(
     session: &Arc<Session>,
     request: &Request,
-    wanted: &DecodedRequest,
+    wanted: &ClientRequest,
     mean_waits: &Mutex<Option<ClientMeanWaits>>,
 ) -> ReplyBody {
     let service = session.service();
-    let (spec, resource) = wanted.row();
+    let spec = wanted.spec();
+    let resource = wanted.resource();
     let topology = service.topology();
     let access = access_of(&topology, spec, &resource);
-    let change = wanted.is_audited().then(|| wanted.action(session, access));
+    let change = audited::is_audited(wanted).then(|| action_of(session, wanted, access));
     let running = Running {
         session,
         number: request.correlation,
@@ -262,14 +175,9 @@ async fn run(
     };
     let executing = session.confirmed(|| async {
         session.check(access_of(&service.topology(), spec, &resource))?;
-        let body = match wanted {
-            DecodedRequest::Client(wanted) => {
-                check_fence(session, wanted)?;
-                check_current(session, wanted).await?;
-                execute(&running, wanted).await?
-            }
-            DecodedRequest::Added(wanted) => execute_added(&running, wanted).await?,
-        };
+        check_fence(session, wanted)?;
+        check_current(session, wanted).await?;
+        let body = execute(&running, wanted).await?;
         Blob::new(body)
             .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
     });
@@ -299,10 +207,18 @@ async fn run(
         (code, refusal.detail.as_str())
     });
     let is_denied = failure.is_some_and(|(code, _)| code == ErrorCode::AUTHORIZATION_FAILED);
-    if let Some(action) = change.or_else(|| is_denied.then(|| wanted.action(session, access))) {
+    if let Some(action) = change.or_else(|| is_denied.then(|| action_of(session, wanted, access))) {
         session.requester().record(action, failure);
     }
     outcome
+}
+
+fn action_of(session: &Session, request: &ClientRequest, access: Access<'_>) -> AuditedAction {
+    let mut action = audited::action(request, access);
+    if let ClientRequest::JoinCluster(..) = request {
+        action.on = join::holder_of_token(session).unwrap_or_default();
+    }
+    action
 }
 
 /// The access that a request needs.
@@ -349,7 +265,16 @@ async fn check_current(session: &Session, request: &ClientRequest) -> Result<(),
     );
     let may_need_no_majority = matches!(
         request,
-        R::ClusterChange(..) | R::DeleteRecords(..) | R::ChangeGroup(..) | R::DropParked(..)
+        R::ClusterChange(..)
+            | R::DeleteRecords(..)
+            | R::ChangeGroup(..)
+            | R::DropParked(..)
+            | R::ResetGroup(..)
+            | R::ReplayGroup(..)
+            | R::RetryJob(..)
+            | R::ParkJob(..)
+            | R::FinishJob(..)
+            | R::AddGroupTopic(..)
     );
     let is_change = request.spec().effect == OpEffect::Change && !may_need_no_majority;
     let metadata = session.service().metadata();
@@ -378,61 +303,6 @@ fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal
     } else {
         Ok(())
     }
-}
-
-async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes, Refusal> {
-    Ok(match request {
-        AddedRequest::ChangeTopicQuota(r, rpc) => {
-            rpc.reply(&quotas::change_of_topics(at, r).await?)
-        }
-        AddedRequest::ListTopicPage(r, rpc) => rpc.reply(&topics::list(at.session, Some(r)).await),
-        AddedRequest::ListClients(r, rpc) => rpc.reply(&clients::list(at, r).await),
-        AddedRequest::MarkCopies(r, rpc) => rpc.reply(&at.metadata.mark_copies(r).await?),
-        AddedRequest::ListProducerNames(r, rpc) => rpc.reply(&at.metadata.producer_names(r)?),
-        AddedRequest::DeleteProducerNames(r, rpc) => {
-            rpc.reply(&cluster::delete_producer_names(at, r).await?)
-        }
-        AddedRequest::ListMemberProcesses(r, rpc) => {
-            rpc.reply(&groups::processes(at.session, r).await?)
-        }
-        AddedRequest::ResetGroup(r, rpc) => {
-            rpc.reply(&group_moves::execute(at, r, MoveKind::Reset).await?)
-        }
-        AddedRequest::ReplayGroup(r, rpc) => {
-            rpc.reply(&group_moves::execute(at, r, MoveKind::Replay).await?)
-        }
-        AddedRequest::RestoreGroupOwner(r, rpc) => {
-            rpc.reply(&at.metadata.restore_group_owner(r).await?)
-        }
-        AddedRequest::CheckGroupRights(r, rpc) => {
-            rpc.reply(&checks::group_rights(at.session, r).await?)
-        }
-        AddedRequest::CheckGrowth(r, rpc) => rpc.reply(&checks::growth(at.session, r)?),
-        AddedRequest::AnswerDeliveries(r, rpc) => {
-            rpc.reply(&groups::answer_deliveries(at.session, r.clone()).await?)
-        }
-        AddedRequest::PauseGroup(r, rpc) => rpc.reply(&group_control::pause(at, r).await?),
-        AddedRequest::ResumeGroup(r, rpc) => rpc.reply(&group_control::resume(at, r).await?),
-        AddedRequest::AddGroupTopic(r, rpc) => rpc.reply(&group_control::add_topic(at, r).await?),
-        AddedRequest::AwaitEpoch(r, rpc) => rpc.reply(&at.metadata.await_epoch(*r).await),
-        AddedRequest::CountRemovedJobs(r, rpc) => {
-            rpc.reply(&groups::removed_jobs(at.session, r).await?)
-        }
-        AddedRequest::ListJobDetails(r, rpc) => {
-            rpc.reply(&groups::job_details(at.session, r).await?)
-        }
-        AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
-        AddedRequest::RetryJob(r, rpc) => {
-            rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?)
-        }
-        AddedRequest::ParkJob(r, rpc) => {
-            rpc.reply(&groups::change_job(at, r, JobAction::Park).await?)
-        }
-        AddedRequest::FinishJob(r, rpc) => {
-            rpc.reply(&groups::change_job(at, r, JobAction::Finish).await?)
-        }
-        other => return Err(invalid(format!("unknown request {}", other.spec().code))),
-    })
 }
 
 async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes, Refusal> {
@@ -503,5 +373,30 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::JoinCluster(r, rpc) => rpc.reply(&join::join(at, r).await?),
         R::JoinAsBroker(r, rpc) => rpc.reply(&join::join_as_broker(at, r).await?),
         R::RenewCertificate(r, rpc) => rpc.reply(&join::renew_certificate(at, *r).await?),
+        R::ChangeTopicQuota(r, rpc) => rpc.reply(&quotas::change_of_topics(at, r).await?),
+        R::ListTopicPage(r, rpc) => rpc.reply(&topics::list(session, Some(r)).await),
+        R::ListClients(r, rpc) => rpc.reply(&clients::list(at, r).await),
+        R::MarkCopies(r, rpc) => rpc.reply(&at.metadata.mark_copies(r).await?),
+        R::ListProducerNames(r, rpc) => rpc.reply(&at.metadata.producer_names(r)?),
+        R::DeleteProducerNames(r, rpc) => rpc.reply(&cluster::delete_producer_names(at, r).await?),
+        R::ListMemberProcesses(r, rpc) => rpc.reply(&groups::processes(session, r).await?),
+        R::ResetGroup(r, rpc) => rpc.reply(&group_moves::execute(at, r, MoveKind::Reset).await?),
+        R::ReplayGroup(r, rpc) => rpc.reply(&group_moves::execute(at, r, MoveKind::Replay).await?),
+        R::RestoreGroupOwner(r, rpc) => rpc.reply(&at.metadata.restore_group_owner(r).await?),
+        R::CheckGroupRights(r, rpc) => rpc.reply(&checks::group_rights(session, r).await?),
+        R::CheckGrowth(r, rpc) => rpc.reply(&checks::growth(session, r)?),
+        R::AnswerDeliveries(r, rpc) => {
+            rpc.reply(&groups::answer_deliveries(session, r.clone()).await?)
+        }
+        R::PauseGroup(r, rpc) => rpc.reply(&group_control::pause(at, r).await?),
+        R::ResumeGroup(r, rpc) => rpc.reply(&group_control::resume(at, r).await?),
+        R::AddGroupTopic(r, rpc) => rpc.reply(&group_control::add_topic(at, r).await?),
+        R::AwaitEpoch(r, rpc) => rpc.reply(&at.metadata.await_epoch(*r).await),
+        R::CountRemovedJobs(r, rpc) => rpc.reply(&groups::removed_jobs(session, r).await?),
+        R::ListJobDetails(r, rpc) => rpc.reply(&groups::job_details(session, r).await?),
+        R::ListJobs(r, rpc) => rpc.reply(&groups::jobs(session, r).await?),
+        R::RetryJob(r, rpc) => rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?),
+        R::ParkJob(r, rpc) => rpc.reply(&groups::change_job(at, r, JobAction::Park).await?),
+        R::FinishJob(r, rpc) => rpc.reply(&groups::change_job(at, r, JobAction::Finish).await?),
     })
 }

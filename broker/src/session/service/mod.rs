@@ -131,12 +131,6 @@ impl Service {
         self.refuses_publishing.store(refuse, Ordering::Relaxed);
     }
 
-    /// Bytes of memory that producers use at the moment.
-    #[must_use]
-    pub fn promised_bytes(&self) -> u64 {
-        self.memory().used(Purpose::Producers)
-    }
-
     /// The quotas, with their use of this broker.
     #[must_use]
     pub fn quotas(&self) -> &Arc<Quotas> {
@@ -155,7 +149,6 @@ impl Service {
     }
 
     /// What clients have done since the start of the broker.
-    #[doc(hidden)]
     #[must_use]
     pub fn used_access(&self) -> &AccessRecorder {
         self.authorizer.used()

@@ -20,7 +20,7 @@ use quorate_broker::peers::{
 };
 use quorate_broker::transport;
 use quorate_broker::transport::{
-    BrokerTls, Crypto, EndpointParts, Limits, PeerConfig, PeerEndpoint,
+    BrokerTls, Crypto, EndpointParts, Limits, LinkSettings, PeerConfig, PeerEndpoint,
 };
 use quorate_protocol::{
     BrokerId, ErrorCode, FRAME_HEADER_LEN, FrameHeader, GroupId, GroupTag, LogIndex, Message,
@@ -210,7 +210,7 @@ impl Cluster {
         let clock: Arc<dyn Clock> = ShiftedClock::by_micros(setup.clock_shift_us);
         let material = material(&self.peers, &self.clients, identity);
         let cluster = TrustDomain::parse(setup.cluster).unwrap();
-        let tls = BrokerTls::load(&material, cluster, Crypto::aws_lc(), clock.clone());
+        let tls = BrokerTls::load(&material, cluster.into(), Crypto::aws_lc(), clock.clone());
         let endpoint = PeerConfig {
             tls: Arc::new(tls.unwrap()),
             limits: Limits::of_peers(),
@@ -244,7 +244,9 @@ impl Cluster {
             tracker: tracker.clone(),
             stop: stop.clone(),
         };
-        let endpoint = PeerEndpoint::bind(endpoint, parts).unwrap();
+        let no_sockets = Arc::new(|_| Err(std::io::Error::other("this endpoint has one socket")));
+        let endpoint =
+            PeerEndpoint::bind(endpoint, LinkSettings::default(), no_sockets, parts).unwrap();
         let peers = Peers::start(config, endpoint, environment);
         let (metadata, partitions) = (Arc::<Recorder>::default(), Arc::<Recorder>::default());
         peers.attach(Channel::METADATA, metadata.clone());

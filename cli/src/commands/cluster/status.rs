@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::Client;
-use quorate_json::ZonedClusterView;
+use quorate_json::ClusterView;
 use quorate_protocol::FEATURE_LEVELS;
 
 use crate::client::settings;
@@ -63,7 +63,7 @@ async fn fetch(client: &Client) -> Result<StatusReport, Failure> {
     let upgraded = status.feature_level < *FEATURE_LEVELS.end()
         && matches!(admin.finalize().dry_run().await, Ok(done) if done.changed);
     Ok(StatusReport {
-        cluster: ZonedClusterView::new(&status, &partitions),
+        cluster: ClusterView::new(&status, &partitions),
         upgraded,
         open: OpenCluster::find(&admin).await?,
     })

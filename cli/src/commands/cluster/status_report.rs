@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_json::{
-    LagView, MetadataView, PartitionCountsView, PartitionHealthView, ZoneView, ZonedClusterView,
+    ClusterView, LagView, MetadataView, PartitionCountsView, PartitionHealthView, ZoneView,
 };
 use quorate_protocol::quantity::rounded_size;
 
@@ -17,7 +17,7 @@ const LISTED_MAX: usize = 32;
 /// The status of a cluster.
 #[derive(Debug)]
 pub(super) struct StatusReport {
-    pub(super) cluster: ZonedClusterView,
+    pub(super) cluster: ClusterView,
     /// All brokers run a new version, but the cluster still has the feature level of the earlier
     /// one.
     pub(super) upgraded: bool,
@@ -27,17 +27,12 @@ pub(super) struct StatusReport {
 impl StatusReport {
     /// Whether some partition has no leader.
     pub(super) fn is_down(&self) -> bool {
-        self.cluster.status.health == "down"
+        self.cluster.health == "down"
     }
 
     /// `all`: lists the healthy partitions even if there are many.
     pub(super) fn show(&self, output: &Output, all: bool) -> Result<(), Failure> {
-        let brokers = self
-            .cluster
-            .status
-            .brokers
-            .iter()
-            .map(|zoned| &zoned.status);
+        let brokers = self.cluster.brokers.iter();
         for message in shared_addresses(brokers.map(|broker| (broker.id, broker.client.as_str()))) {
             output.remark(
                 &message,
@@ -47,16 +42,16 @@ impl StatusReport {
         if output.is_json() {
             return output.object(&self.cluster);
         }
-        let MetadataView { leader, term, .. } = &self.cluster.status.metadata;
+        let MetadataView { leader, term, .. } = &self.cluster.metadata;
         // Some alarms, such as that of a slow disk, leave the health `ok`.
-        let alarms = match self.cluster.status.alarms.len() {
+        let alarms = match self.cluster.alarms.len() {
             0 => String::new(),
             count => format!("; see {} below", encoding::counted(count, "alarm")),
         };
         output.line(format_args!(
             "cluster `{}`: {}, metadata led by {} in term {term}{alarms}",
-            self.cluster.status.cluster,
-            self.cluster.status.health,
+            self.cluster.cluster,
+            self.cluster.health,
             one(*leader),
         ))?;
         self.show_brokers(output)?;
@@ -70,7 +65,7 @@ impl StatusReport {
             output.line("the balancer is paused: continue with quorate cluster balance resume")?;
         }
         self.show_partitions(output, all)?;
-        for alarm in &self.cluster.status.alarms {
+        for alarm in &self.cluster.alarms {
             output.line(format_args!("alarm {}: {}", alarm.code, alarm.text))?;
         }
         if let Some(OpenCluster { message, help }) = &self.open {
@@ -92,33 +87,31 @@ impl StatusReport {
         let has_zones = !self.cluster.zones.is_empty();
         head.extend(has_zones.then_some("ZONE"));
 
-        let rows = self.cluster.status.brokers.iter().map(|zoned| {
-            let broker = &zoned.status;
-            let known = |text| encoding::if_known(broker.is_known(), text);
-            let state = match zoned.opened_replicas {
+        let rows = self.cluster.brokers.iter().map(|broker| {
+            let clock = broker.clock_offset_us.zip(broker.clock_error_us);
+            let state = match broker.opened_replicas {
                 Some(opened) => format!("starting {opened}/{}", broker.replicas),
                 None => broker.state.to_owned(),
             };
             let mut row = vec![
                 broker.id.to_string(),
                 broker.name.clone(),
-                state_text(&state, zoned.leaving, zoned.cordoned),
+                state_text(&state, broker.leaving, broker.cordoned),
                 broker.client.clone(),
                 broker.peer.clone(),
                 broker.leaders.to_string(),
                 broker.replicas.to_string(),
-                known(format!(
-                    "{:+}us ±{}",
-                    broker.clock_offset_us, broker.clock_error_us
-                )),
+                encoding::if_known(clock.map(|(offset, error)| format!("{offset:+}us ±{error}"))),
                 // A broker measures its disk once it has started.
                 encoding::if_known(
-                    broker.is_known() && !zoned.starting,
-                    rounded_size(broker.disk_free_bytes),
+                    broker
+                        .disk_free_bytes
+                        .filter(|_| !broker.starting)
+                        .map(rounded_size),
                 ),
-                known(encoding::rounded_time(broker.uptime_s)),
+                encoding::if_known(broker.uptime_s.map(encoding::rounded_time)),
             ];
-            row.extend(has_zones.then(|| zoned.zone.as_deref().unwrap_or("-").to_owned()));
+            row.extend(has_zones.then(|| broker.zone.as_deref().unwrap_or("-").to_owned()));
             row
         });
         output.table(&head, rows.collect())
@@ -129,12 +122,12 @@ impl StatusReport {
             total,
             leaderless,
             under_replicated,
-        } = &self.cluster.status.partitions;
+        } = &self.cluster.partitions;
         output.line(format_args!(
             "{}, {leaderless} without a leader, {under_replicated} under-replicated",
             encoding::counted(*total, "partition"),
         ))?;
-        let partitions = &self.cluster.status.partition_list;
+        let partitions = &self.cluster.partition_list;
         let shown = listed(partitions, all);
         if shown.len() < partitions.len() {
             let healthy = encoding::counted(partitions.len() - shown.len(), "healthy partition");
@@ -156,11 +149,11 @@ impl StatusReport {
             vec![
                 format!("{}/{}", partition.topic, partition.partition),
                 one(partition.leader),
-                encoding::if_known(partition.is_known(), partition.term),
+                encoding::if_known(partition.term),
                 list(&partition.replicas),
                 list(&partition.in_sync),
                 lags(&partition.lags),
-                encoding::if_known(partition.is_known(), partition.high_watermark),
+                encoding::if_known(partition.high_watermark),
             ]
         });
         output.table(&head, rows.collect())
@@ -270,11 +263,11 @@ mod tests {
             topic: "orders".to_owned(),
             partition,
             leader: Some(1),
-            term: 1,
+            term: Some(1),
             replicas: vec![1, 2],
             in_sync: vec![1, 2],
             lags: Vec::new(),
-            high_watermark: 0,
+            high_watermark: Some(0),
         };
         let mut partitions: Vec<_> = (0..).map(healthy).take(LISTED_MAX + 1).collect();
         partitions[3].leader = None;

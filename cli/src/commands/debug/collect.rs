@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate::{Admin, BrokerId, ClusterStatus, DebugPart, DebugReport, ErrorCode, PartitionHealth};
-use quorate_json::ZonedClusterView;
+use quorate_json::ClusterView;
 use serde::Serialize;
 use serde_json::json;
 
@@ -163,7 +163,7 @@ impl BrokerFiles<'_> {
 }
 
 fn status_text(status: &ClusterStatus, partitions: &[PartitionHealth]) -> String {
-    format!("{:#}\n", json!(ZonedClusterView::new(status, partitions)))
+    format!("{:#}\n", json!(ClusterView::new(status, partitions)))
 }
 
 /// A name that a broker has sent, if it is safe to use as a file name.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate::Admin;
-use quorate_json::{GroupDetailsView, GroupPartitionView, MemberDetailsView};
+use quorate_json::{GroupDetailsView, GroupMemberView, GroupPartitionView};
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::group::failing::{failing_query, report_failing};
@@ -69,10 +69,10 @@ fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
     group_settings::print(&group.settings, output)?;
 
     let mut names = BTreeMap::new();
-    for details in &group.members {
-        let id = &details.member.id;
-        output.line(format_args!("  member {id}  {}", process(details)))?;
-        names.extend(details.name.as_ref().map(|name| (id, name)));
+    for member in &group.members {
+        let id = &member.id;
+        output.line(format_args!("  member {id}  {}", process(member)))?;
+        names.extend(member.name.as_ref().map(|name| (id, name)));
     }
 
     let mut head = vec![
@@ -93,14 +93,14 @@ fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
 }
 
 /// What identifies the process of a member. Clients choose their names, with any characters.
-fn process(details: &MemberDetailsView) -> String {
+fn process(member: &GroupMemberView) -> String {
     let labelled = |label, value: &Option<String>| Some(format!("{label} {}", value.as_ref()?));
     let parts = [
-        Some(details.member.client.clone()),
-        labelled("name", &details.name),
-        labelled("client id", &details.client_id),
-        labelled("address", &details.address),
-        (!details.member.connected).then(|| "not connected".to_owned()),
+        Some(member.client.clone()),
+        labelled("name", &member.name),
+        labelled("client id", &member.client_id),
+        labelled("address", &member.address),
+        (!member.connected).then(|| "not connected".to_owned()),
     ];
     let parts: Vec<_> = parts.into_iter().flatten().collect();
     encoding::visible(parts.join(", ").as_bytes())
@@ -114,16 +114,15 @@ fn row(at: &GroupPartitionView, names: &BTreeMap<&String, &String>, is_queue: bo
     };
     let mut row = vec![
         format!("{}/{}", at.topic, at.partition),
-        at.committed.to_string(),
+        at.position.to_string(),
         at.tail.to_string(),
         at.lag.to_string(),
         format!("{:.1} s", at.lag_seconds),
-        at.aside.to_string(),
+        at.parked.to_string(),
         owner,
     ];
     if is_queue {
-        let known = |count: Option<u64>| count.map_or_else(|| "-".to_owned(), |n| n.to_string());
-        row.extend([at.waiting, at.running, at.delayed].map(known));
+        row.extend([at.waiting, at.running, at.delayed].map(encoding::if_known));
     }
     row
 }

@@ -61,16 +61,15 @@ pub(super) fn print_table(groups: Vec<ListedGroupView>, output: &Output) -> Resu
     let mut head = vec!["NAME", "MEMBERS", "LAG", "TOPICS", "LAST USED"];
     head.extend(columns.iter().map(|(title, _)| *title));
 
-    let row = |listed: ListedGroupView| {
-        let group = &listed.group;
+    let row = |group: ListedGroupView| {
         let mut row = vec![
             group.name.clone(),
             group.members.to_string(),
             group.lag.to_string(),
             group.topics.join(","),
         ];
-        let optional = columns.iter().map(|(_, cell)| cell(&listed));
-        let cells = [listed.last_used.clone()].into_iter().chain(optional);
+        let optional = columns.iter().map(|(_, cell)| cell(&group));
+        let cells = [group.last_used.clone()].into_iter().chain(optional);
         row.extend(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
         row
     };

@@ -152,11 +152,10 @@ fn print(view: &GroupMoveView, output: &Output) -> Result<Exit, Failure> {
             Some(counts) if counts.upper_bounds => format!("<={}", count(counts)),
             Some(counts) => count(counts).to_string(),
         };
-        let at = &moved.position;
         vec![
-            format!("{}/{}", at.topic, at.partition),
-            at.from.to_string(),
-            at.to.to_string(),
+            format!("{}/{}", moved.topic, moved.partition),
+            moved.from.to_string(),
+            moved.to.to_string(),
             cell(|counts| counts.repeated),
             cell(|counts| counts.skipped),
             cell(|counts| {

@@ -118,34 +118,30 @@ fn copy_lines(described: &DescribeOutput) -> Vec<(&'static str, String)> {
 
 fn print(described: &DescribeOutput, output: &Output) -> Result<(), Failure> {
     let details = &described.details;
-    let description = &details.description;
-    let window = match (description.dedup_window_ms, details.dedup_window_actual_ms) {
+    let window = match (details.dedup_window_ms, details.dedup_window_actual_ms) {
         (set, Some(actual)) if actual < set => {
             format!("{set} (cut short: ids are remembered for {actual} ms)")
         }
         (set, Some(_)) => set.to_string(),
         (set, None) => format!("{set} (a leader did not say whether it is cut short)"),
     };
-    let cap = match description.dedup_ids_max {
+    let cap = match details.dedup_ids_max {
         TopicSettings::NO_DEDUP_CAP => "none".to_owned(),
         cap => cap.to_string(),
     };
-    let summary = &description.summary;
+    let summary = &details.summary;
     let settings = [
-        ("id", description.id.clone()),
+        ("id", details.id.clone()),
         ("replicas", summary.replicas.to_string()),
         ("storage", summary.storage.to_owned()),
         ("flush", summary.flush.clone()),
         ("ack", summary.ack.to_owned()),
-        ("retention_bytes", description.retention_bytes.to_string()),
-        (
-            "retention_time_ms",
-            description.retention_time_ms.to_string(),
-        ),
+        ("retention_bytes", details.retention_bytes.to_string()),
+        ("retention_time_ms", details.retention_time_ms.to_string()),
         ("dedup_window_ms", window),
         ("dedup_ids_max", cap),
-        ("segment_age_ms", description.segment_age_ms.to_string()),
-        ("record_bytes_max", description.record_bytes_max.to_string()),
+        ("segment_age_ms", details.segment_age_ms.to_string()),
+        ("record_bytes_max", details.record_bytes_max.to_string()),
     ];
     output.line(&summary.name)?;
     for (name, value) in settings.into_iter().chain(copy_lines(described)) {
@@ -161,7 +157,7 @@ fn print(described: &DescribeOutput, output: &Output) -> Result<(), Failure> {
         "END",
         "BYTES",
     ];
-    let rows = description.partition_list.iter().map(row).collect();
+    let rows = details.partition_list.iter().map(row).collect();
     output.table(&head, rows)
 }
 
@@ -175,11 +171,11 @@ fn row(partition: &PartitionView) -> Vec<String> {
         partition
             .leader
             .map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
-        encoding::if_known(partition.is_known(), partition.term),
+        encoding::if_known(partition.term),
         list(&partition.replicas),
         list(&partition.in_sync),
-        encoding::if_known(partition.is_known(), partition.start_offset),
-        encoding::if_known(partition.is_known(), partition.high_watermark),
-        encoding::if_known(partition.is_known(), partition.bytes),
+        encoding::if_known(partition.start_offset),
+        encoding::if_known(partition.high_watermark),
+        encoding::if_known(partition.bytes),
     ]
 }

@@ -69,7 +69,7 @@ impl BrokerGateway {
             cluster,
             broker.monitor(),
             jwt,
-            config.gateway_client_certificates(),
+            gateway.client_certificates,
             broker.revocation_lists(),
             broker.memory(),
         );

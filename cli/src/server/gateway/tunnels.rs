@@ -52,7 +52,7 @@ impl BrokerTunnels {
                 is_own: true,
             },
             listener,
-            congestion: config.congestion(),
+            congestion: config.limits.congestion,
             monitor: broker.monitor(),
             topology: broker.watch_topology(),
             configuration: Box::new(broker.configuration()),
@@ -63,12 +63,12 @@ impl BrokerTunnels {
 }
 
 fn limits(config: &Config) -> Option<TunnelLimits> {
-    let [per_principal, handshakes_per_second] = config.gateway_tunnel()?;
+    let tunnel = config.gateway.as_ref()?.tunnel?;
     Some(TunnelLimits {
-        handshakes_per_second,
-        per_principal,
-        broker_connections: config.connections_per_address_max(),
-        broker_handshakes_per_second: config.handshakes_per_second_max(),
+        handshakes_per_second: tunnel.handshakes_per_second_max,
+        per_principal: tunnel.per_principal_max,
+        broker_connections: config.limits.connections_per_address_max,
+        broker_handshakes_per_second: config.limits.handshakes_per_second_max,
     })
 }
 

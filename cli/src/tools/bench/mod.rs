@@ -344,13 +344,7 @@ impl Arguments {
                     on_progress: &|progress| reporter.report(progress),
                 };
                 let (options, neighbor) = (self.options(), neighbor.as_deref());
-                let own = quorate_bench::run_with_options(
-                    &environment,
-                    params,
-                    options,
-                    neighbor,
-                    self.ids,
-                );
+                let own = quorate_bench::run(&environment, params, options, neighbor, self.ids);
                 let mut measure_rivals = async |beside: &Run| {
                     let mut reports = Vec::new();
                     for (rival, setup) in self.against.iter().zip(rival_setup.iter().cycle()) {

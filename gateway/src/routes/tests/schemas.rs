@@ -20,7 +20,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("AsideView", "AsideRecords"),
     ("ClientListView", "ClientList"),
     ("ClusterSummary", "SimpleHealth"),
-    ("ZonedClusterView", "Cluster"),
+    ("ClusterView", "Cluster"),
     ("ConfiguredGroupView", "ConfiguredGroup"),
     ("CreatedView", "CreatedTopic"),
     ("Deleted", "DeletedTopic"),

@@ -121,7 +121,6 @@ impl SimulatedStorage {
     }
 
     /// Files whose paths end like this cannot be renamed or removed; `None` ends that.
-    #[doc(hidden)]
     pub fn protect(&self, ending: Option<&str>) {
         self.inner.lock().faults.protected = ending.map(str::to_owned);
     }

@@ -23,7 +23,6 @@ pub(super) const FILES_MAX: usize = 65_536;
 
 /// Why a snapshot cannot be exported.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SnapshotExportError {
     /// The log does not begin after this entry, or no longer has its checkpoint.
     #[error("the log does not continue from a checkpoint at entry {index}")]
@@ -109,7 +108,6 @@ impl LogReader {
     ///
     /// # Errors
     /// As for `export_snapshot`. `Absent` also if there is no such checkpoint.
-    #[doc(hidden)]
     pub fn export_with_later_checkpoint(
         &self,
         checkpoints: &CheckpointStore,

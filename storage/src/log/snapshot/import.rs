@@ -18,7 +18,6 @@ const TOO_LARGE: &str = "the files are larger than a volume can be";
 
 /// Why received files were not accepted.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SnapshotImportError {
     /// The other replica sent an invalid list or chunk.
     #[error("the snapshot is refused: {why}")]

@@ -17,7 +17,6 @@ use crate::log::{LogConfig, LogReader, OpenedLog};
 
 /// Why a snapshot was not installed, or why the log is not open after it.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InstallError {
     /// The system is out of disk space, quota or file descriptors. The old log is unchanged.
     #[error("temporarily unable to install a snapshot: {}: {source}", path.display())]

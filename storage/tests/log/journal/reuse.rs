@@ -89,7 +89,7 @@ fn assert_no_old_copy(storage: &Arc<dyn Storage>, what: &str) {
     if let Ok(shard) = Shard::open(storage, 0) {
         let log = shard
             .journal
-            .open_log(dir, identity(0), config(LARGE_SEGMENT), index(0));
+            .open_log(dir, identity(0), config(LARGE_SEGMENT), None, None);
         assert!(all_entries(&log.unwrap().reader).is_empty(), "{what}");
     }
 }

@@ -152,7 +152,7 @@ async fn write(
     let appended = partitions.iter().map(|partition| partition.appended_us);
     point.time_us = appended.fold(survivor.metadata_time().micros(), u64::max);
     point.finished_us = point.time_us;
-    let point = writer.commit_with(point, notes).await?;
+    let point = writer.commit(point, notes).await?;
     Ok(RecoverOutput {
         into,
         topics: point.topics.len(),
