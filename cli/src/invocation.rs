@@ -1,10 +1,8 @@
 //! The global options, which every command receives.
 
-use std::path::PathBuf;
-
 use quorate_protocol::internal::shell_word;
 
-use crate::client::settings::{ConnectionOptions, PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -14,23 +12,21 @@ pub(crate) struct Invocation {
     pub(crate) output: Output,
     pub(crate) verbose: u8,
     pub(crate) overrides: Vec<(String, String)>,
-    pub(crate) target: Target,
-    pub(crate) private_key: PrivateKey,
+    pub(crate) connection: ConnectionOptions,
 }
 
 impl Invocation {
     /// The given options that choose the cluster and the identity, each after a space, for a
     /// command that a message suggests.
     pub(crate) fn connection_options(&self, own: &ConnectionOptions) -> String {
-        let Target {
+        let ConnectionOptions {
             context,
             servers,
             ca,
             cert,
-        } = own.target.clone().or(&self.target);
-        let key = self.key_file(own);
-        let [ca, cert, key] =
-            [ca.as_ref(), cert.as_ref(), key].map(|path| Some(path?.display().to_string()));
+            key_file,
+        } = own.clone().or(&self.connection);
+        let [ca, cert, key] = [ca, cert, key_file].map(|path| Some(path?.display().to_string()));
         // Other settings may hold secrets.
         let set = |key: &str| {
             let (_, value) = self.overrides.iter().rfind(|(name, _)| name == key)?;
@@ -54,12 +50,6 @@ impl Invocation {
 
     /// The client settings for a command with its own connection options.
     pub(crate) fn settings(&self, own: &ConnectionOptions) -> Result<Settings, Failure> {
-        let target = own.target.clone().or(&self.target);
-        Settings::resolve(&target, self.key_file(own), &self.overrides)
-    }
-
-    fn key_file<'a>(&'a self, own: &'a ConnectionOptions) -> Option<&'a PathBuf> {
-        let own = own.private_key.key.as_ref();
-        own.or(self.private_key.key.as_ref())
+        Settings::resolve(&own.clone().or(&self.connection), &self.overrides)
     }
 }

@@ -42,8 +42,7 @@ fn execute(line: CommandLine) -> Exit {
         output: Output::new(line.common.json, line.common.quiet),
         verbose: line.common.verbose,
         overrides: line.common.set,
-        target: line.target,
-        private_key: line.private_key,
+        connection: line.connection,
     };
     let log = logging::flush_on_drop();
     let result = run(line.command, &invocation);

@@ -253,8 +253,8 @@ pub struct TopicQuotaPoint {
     pub min_replicas: Option<u32>,
 }
 
-impl From<quorate::TopicQuota> for TopicQuotaPoint {
-    fn from(quota: quorate::TopicQuota) -> Self {
+impl From<quorate::admin::TopicQuota> for TopicQuotaPoint {
+    fn from(quota: quorate::admin::TopicQuota) -> Self {
         Self {
             pattern: quota.pattern,
             bytes: quota.bytes,

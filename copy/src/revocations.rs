@@ -7,7 +7,7 @@ use crate::clock;
 use crate::point::RevocationPoint;
 
 /// A revocation of a cluster in the form of a point.
-pub(crate) fn point_of(revocation: quorate::Revocation) -> RevocationPoint {
+pub(crate) fn point_of(revocation: quorate::admin::Revocation) -> RevocationPoint {
     RevocationPoint {
         principal: revocation.principal,
         serial: revocation.serial,

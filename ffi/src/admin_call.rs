@@ -3,7 +3,8 @@
 use std::ffi::c_char;
 use std::sync::Arc;
 
-use quorate::{Admin, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::Admin;
 
 use crate::abi::{quorate_client_t, quorate_status_t};
 use crate::boundary::{Out, Wait};

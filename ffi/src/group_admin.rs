@@ -6,7 +6,7 @@
 use std::ffi::c_char;
 use std::time::Duration;
 
-use quorate::{Admin, ConfigureGroup};
+use quorate::admin::{Admin, ConfigureGroup};
 use quorate_json::{ConfiguredGroupView, GroupDetailsView, GroupListView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};

@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::str::FromStr;
 
-use quorate::JobQuery;
+use quorate::admin::JobQuery;
 use quorate_json::{JobChangeView, JobsView};
 
 use crate::abi::{quorate_client_t, quorate_status_t};

@@ -2,7 +2,8 @@
 
 use std::ffi::c_char;
 
-use quorate::{Admin, ResetGroup, Start};
+use quorate::Start;
+use quorate::admin::{Admin, ResetGroup};
 use quorate_json::GroupMoveView;
 
 use crate::abi::{quorate_client_t, quorate_status_t};

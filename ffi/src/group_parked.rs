@@ -2,9 +2,8 @@
 
 use std::ffi::c_char;
 
-use quorate::RecordAddress;
-use quorate::admin::ParkedRecords;
-use quorate_json::AsideView;
+use quorate::admin::{ParkedRecords, RecordAddress};
+use quorate_json::ParkedView;
 
 use crate::abi::{quorate_client_t, quorate_status_t};
 use crate::admin_call::NamedArguments;
@@ -70,7 +69,7 @@ pub unsafe extern "C" fn quorate_group_aside_page(
         };
         let group = group.to_owned();
         call.run(request, move |page| {
-            write_json(out, &AsideView::new(&group, &page))
+            write_json(out, &ParkedView::new(&group, &page))
         })
     })
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorate::{AckLevel, Admin, Client, Error, ErrorCode, Message, Receipt, TopicSummary};
+use quorate::admin::{Admin, TopicSummary};
+use quorate::{AckLevel, Client, Error, ErrorCode, Message, Receipt};
 use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_net::waits::WaitScope;
 use quorate_protocol::{Access, Permission};

@@ -32,8 +32,6 @@ def test_records_are_listed_dropped_and_moved_back(topic: str) -> None:
             admin.list_parked(topic, limit=0)
         assert admin.drop_parked(topic, f"{topic}/0@0", f"{topic}/0@1") == 2
         assert admin.list_parked(topic)["total"] == 0
-        assert admin.list_aside == admin.list_parked
-        assert admin.drop_aside == admin.drop_parked
 
         assert admin.redrive_dead_letters(letters, dry_run=True) == 2
         assert [admin.redrive_dead_letters(letters) for _ in range(2)] == [2, 0]

@@ -75,25 +75,6 @@ mod text;
 mod timeouts;
 mod topology;
 
-// The paths that these had up to version 0.8.
-#[doc(hidden)]
-pub use admin::{
-    AccessRule, AccessRules, AccessTest, Admin, Alarm, AlterTopic, AlteredTopic, BalanceReport,
-    BalanceSettings, BalanceStep, Broker, BrokerBalance, BrokerState, BrokerStatus, ChangeAccess,
-    ChangeCluster, Cluster, ClusterChanged, ClusterHealth, ClusterMember, ClusterStatus,
-    ConfigureGroup, ConfiguredGroup, CreateJoinToken, CreateTopic, CreatedTopic, DeadLetterSummary,
-    DebugReport, DeleteRecords, DeleteTopic, DeletedRecords, GatewayTokenKind, GatewayTokenSummary,
-    GroupDescription, GroupMember, GroupPartition, GroupPause, GroupSummary, HistoryEntry, Job,
-    JobCounts, JobCursor, JobHolder, JobPage, JobQuery, JobState, JoinTokenSummary, JoinedBroker,
-    JoinedCluster, MetadataStatus, MoveProgress, MoveReason, MovedPosition, NewGatewayToken,
-    NewJoinToken, ParkedRecord as AsideRecord, ParkedRecords as AsideRecords, Partial,
-    PartitionCounts, PartitionDescription, PartitionHealth, ProducerName, Quota, QuotaReport,
-    QuotaUse, RecordAddress, RedriveDeadLetters, ResetCounts, ResetGroup, Revocation,
-    RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota, TopicDescription, TopicQuota,
-    TopicQuotaUse, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
-};
-#[doc(hidden)]
-pub use admin::{ClientQuery, ClientReport};
 #[doc(hidden)]
 pub use caller::{UnreportedResult, set_caller};
 #[doc(hidden)]

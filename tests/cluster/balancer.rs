@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use quorate::{BalanceReport, BrokerId, Client, MoveReason, PartitionId};
+use quorate::admin::{BalanceReport, MoveReason};
+use quorate::{BrokerId, Client, PartitionId};
 use quorate_tests::{Brokers, ClusterPlan, Traffic, eventually};
 
 const SETTLE: Duration = Duration::from_secs(1);

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{
-    BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorCode, Event, PartitionId,
-};
+use quorate::admin::{BrokerState, ClusterHealth, ClusterStatus};
+use quorate::{BrokerId, Client, ErrorCode, Event, PartitionId};
 use quorate_certs::{Authority, IssueRequest, Role};
 use quorate_tests::{
     Brokers, ClusterPlan, Network, SyncFault, client_builder, could_not_run, eventually, topic,

@@ -1,6 +1,7 @@
 //! Adding, removing and replacing brokers, and moving partitions, under load.
 
-use quorate::{BrokerId, BrokerState, Client, PartitionId};
+use quorate::admin::BrokerState;
+use quorate::{BrokerId, Client, PartitionId};
 use quorate_tests::{ClusterPlan, Traffic, eventually};
 
 const RECEIPTS: usize = 100;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, BrokerState, Client, ClusterStatus};
+use quorate::admin::{BrokerState, ClusterStatus};
+use quorate::{BrokerId, Client};
 use quorate_tests::{ClusterPlan, eventually};
 
 async fn wait_for_status(client: &Client, what: &str, wanted: impl Fn(&ClusterStatus) -> bool) {

@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::time::Duration;
 
-use quorate::{Admin, BrokerId, Client, PartitionId};
+use quorate::admin::Admin;
+use quorate::{BrokerId, Client, PartitionId};
 use quorate_tests::{Brokers, ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets};
 use rustix::fs::{FallocateFlags, fallocate};
 

@@ -1,6 +1,7 @@
 //! The status during a removal, and the exit status of a shutdown that does not finish.
 
-use quorate::{BrokerId, BrokerState};
+use quorate::BrokerId;
+use quorate::admin::BrokerState;
 use quorate_tests::{ClusterPlan, SyncFault, could_not_run, eventually, topic};
 
 #[quorate_tests::test]

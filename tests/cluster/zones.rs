@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate::{
-    BrokerId, Client, ClusterHealth, ClusterStatus, DebugPart, ErrorCode, Message, PartitionId,
-    Start,
-};
+use quorate::admin::{ClusterHealth, ClusterStatus};
+use quorate::{BrokerId, Client, DebugPart, ErrorCode, Message, PartitionId, Start};
 use quorate_tests::{
     Brokers, ClusterPlan, Follower, History, Load, Plan, SyncFault, could_not_run, eventually,
     read_all, topic,

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{BalanceReport, Client};
+use quorate::Client;
+use quorate::admin::BalanceReport;
 use quorate_broker::metadata::{AssignedReplica, Assignment, Topology};
 use quorate_protocol::{GroupId, MoveReason};
 use tokio::sync::watch;

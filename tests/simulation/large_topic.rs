@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, PartitionDescription, PartitionHealth};
+use quorate::admin::{PartitionDescription, PartitionHealth};
+use quorate::{BrokerId, Client};
 
 use crate::run::PROBING;
 use crate::scenario::{Scenario, Step};
@@ -183,7 +184,7 @@ fn check_idle(world: &mut World, client: &Client) -> Result<(), String> {
     })
 }
 
-async fn settled_idle(admin: quorate::Admin) -> quorate::Result<Vec<PartitionHealth>> {
+async fn settled_idle(admin: quorate::admin::Admin) -> quorate::Result<Vec<PartitionHealth>> {
     wait_for(&admin, &[IDLE], IDLE_PARTITIONS, is_settled).await
 }
 
@@ -205,7 +206,7 @@ pub(crate) fn run<T: Send + 'static>(
 /// The partitions of the topics, as soon as the status lists each of them once and all fulfil a
 /// condition.
 pub(crate) async fn wait_for(
-    admin: &quorate::Admin,
+    admin: &quorate::admin::Admin,
     topics: &[&str],
     partitions: u32,
     holds: impl Fn(&PartitionHealth) -> bool,

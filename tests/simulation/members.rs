@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use quorate::{Client, Group, GroupDescription, GroupRecord};
+use quorate::admin::GroupDescription;
+use quorate::{Client, Group, GroupRecord};
 use quorate_checker::Acknowledged;
 use tokio::task::JoinSet;
 

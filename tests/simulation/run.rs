@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{BrokerState, BrokerStatus, Client, Flush, PartitionHealth};
+use quorate::admin::{BrokerState, BrokerStatus, PartitionHealth};
+use quorate::{Client, Flush};
 use quorate_storage::Storage;
 use quorate_tests::{
     Attempt, Comparison, Content, History, ObservedRecord, Verdict, check, compare_volumes,

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use quorate::{Client, ClusterHealth, Message};
+use quorate::admin::ClusterHealth;
+use quorate::{Client, Message};
 
 use crate::network::LinkVolumes;
 use crate::world::World;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, ClusterStatus};
+use quorate::admin::ClusterStatus;
+use quorate::{BrokerId, Client};
 
 use crate::operator::TEMPORARY;
 use crate::random::Random;

@@ -4,7 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, Flush, PartitionDescription, Storage};
+use quorate::admin::PartitionDescription;
+use quorate::{BrokerId, Client, Flush, Storage};
 
 use crate::error::BenchError;
 use crate::machine;

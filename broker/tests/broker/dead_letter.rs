@@ -68,7 +68,7 @@ async fn expect_copies_of_refused_jobs(order: &str) {
     let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
     let admin = client.admin();
-    let parked = admin.count_aside("workers", None);
+    let parked = admin.count_parked("workers", None);
     assert_eq!(parked.await.unwrap(), 0);
 }
 
@@ -114,7 +114,7 @@ async fn missing_dead_letter_topic_parks_the_job() {
     next(&mut group).await.reject("it has no size");
     group.commit().await.unwrap();
     let admin = client.admin();
-    assert_eq!(admin.count_aside("workers", None).await.unwrap(), 1);
+    assert_eq!(admin.count_parked("workers", None).await.unwrap(), 1);
     while !matches!(events.next().await.unwrap(), Event::DeadLetterFailed { .. }) {}
 }
 
@@ -130,7 +130,7 @@ async fn long_reason_is_shortened_to_fit_the_copy() {
         group.commit().await.unwrap();
     }
     assert_eq!(
-        client.admin().count_aside("workers", None).await.unwrap(),
+        client.admin().count_parked("workers", None).await.unwrap(),
         0
     );
     let copies = copies(&client, 2).await;

@@ -74,7 +74,7 @@ async fn crash_among_many_records_parks_only_its_cause() {
     for order in ORDERS {
         let attempts = crash_until_parked(&client, order, 300, 400, 8).await;
         assert!(attempts.ends_with(&[1, 2]), "{order}: {attempts:?}");
-        let parked = client.admin().list_aside(order, None).await.unwrap();
+        let parked = client.admin().list_parked(order, None).await.unwrap();
         assert_eq!(
             (parked.total, parked.records[0].offset.get()),
             (1, 300),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Client, ErrorCode, Message, Outcome, Record, RecordAddress, Start};
+use quorate::admin::RecordAddress;
+use quorate::{Client, ErrorCode, Message, Outcome, Record, Start};
 use quorate_broker::InitMode;
 use quorate_tests::eventually;
 
@@ -53,8 +54,8 @@ async fn partition_without_a_leader_fails_the_request() {
     let (described, listed, parked, counted, idle) = tokio::join!(
         admin.partial_group("none"),
         admin.groups(),
-        admin.list_aside("none", None),
-        admin.count_aside("none", Some("jobs")),
+        admin.list_parked("none", None),
+        admin.count_parked("none", Some("jobs")),
         admin.group("idle"),
     );
     let described = described.unwrap();
@@ -101,10 +102,10 @@ async fn parked_records_are_listed_in_pages_with_reasons() {
     let (_broker, client) = start(&site, PARKED).await;
     reject(member(&client, "partition"), PARKED).await;
     let admin = client.admin();
-    let mut page = admin.list_aside("partition", None).await.unwrap();
+    let mut page = admin.list_parked("partition", None).await.unwrap();
     let mut all = page.records.clone();
     while let Some(after) = page.next {
-        let reading = admin.list_aside_page("partition", None, Some(&after), 1_000);
+        let reading = admin.list_parked_page("partition", None, Some(&after), 1_000);
         page = reading.await.unwrap();
         assert_eq!(page.total, PARKED);
         all.extend(page.records.clone());
@@ -116,11 +117,11 @@ async fn parked_records_are_listed_in_pages_with_reasons() {
         (Some(1), Some("bad 1"))
     );
     for limit in [0, 1_025] {
-        let refused = admin.list_aside_page("partition", None, None, limit).await;
+        let refused = admin.list_parked_page("partition", None, None, limit).await;
         assert_eq!(refused.unwrap_err().code(), ErrorCode::INVALID_ARGUMENT);
     }
     let many: Vec<_> = all[..1_025].iter().map(|one| one.address()).collect();
-    assert_eq!(admin.drop_aside("partition", &many).await.unwrap(), 1_025);
+    assert_eq!(admin.drop_parked("partition", &many).await.unwrap(), 1_025);
     assert_eq!(position(&client, "partition").await.aside, PARKED - 1_025);
 }
 
@@ -143,14 +144,14 @@ async fn dropped_and_deleted_records_are_not_parked_any_more() {
             ("jbos/0@1", ErrorCode::UNKNOWN_TOPIC),
         ] {
             let refused = admin
-                .drop_aside(order, &["jobs/0@3", wrong].map(address))
+                .drop_parked(order, &["jobs/0@3", wrong].map(address))
                 .await;
             assert_eq!(refused.unwrap_err().code(), code, "{wrong}");
         }
         let twice = ["jobs/0@2", "jobs/0@2"].map(address);
-        assert_eq!(admin.drop_aside(order, &twice).await.unwrap(), 1);
+        assert_eq!(admin.drop_parked(order, &twice).await.unwrap(), 1);
         assert_eq!(position(&client, order).await.aside, 2, "{order}");
-        assert_eq!(admin.list_aside(order, None).await.unwrap().total, 2);
+        assert_eq!(admin.list_parked(order, None).await.unwrap().total, 2);
         assert_eq!(admin.redrive_group(order, None).await.unwrap(), 2);
         for offset in [1, 3] {
             let job = next(&mut group).await;

@@ -175,14 +175,14 @@ async fn run_keeps_causes_and_survives_an_early_panic() {
     let joining = member(&client, "load").set("group.retry_attempts_max", "1");
     let mut group = joining.await.unwrap();
     let stop = eventually("two parked records", async || {
-        (client.admin().count_aside("load", None).await.unwrap() == 2).then_some(())
+        (client.admin().count_parked("load", None).await.unwrap() == 2).then_some(())
     });
     let running = group.run(1, stop, |job| {
         assert!(job.text() == Some("fails"), "too early");
         async { Err(WithCause) }
     });
     running.await.unwrap();
-    let parked = client.admin().list_aside("load", None).await.unwrap();
+    let parked = client.admin().list_parked("load", None).await.unwrap();
     let reasons = [0, 1].map(|at| parked.records[at].reason.clone().unwrap());
     assert_eq!(
         reasons,
@@ -261,7 +261,7 @@ async fn group_parks_records_that_cannot_be_decoded() {
         }
         group.commit().await.unwrap();
         assert_eq!(lag_and_parked(&client, "load").await, (0, count), "{order}");
-        let parked = client.admin().list_aside("load", None).await.unwrap();
+        let parked = client.admin().list_parked("load", None).await.unwrap();
         let reason = parked.records.last().unwrap().reason.as_deref().unwrap();
         assert!(reason.contains("cannot be decoded"), "{reason}");
         journal.find(&["WARN", "parking records", "jobs/0"]);

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::{ErrorCode, Group, Message, ResetGroup, Start};
+use quorate::admin::ResetGroup;
+use quorate::{ErrorCode, Group, Message, Start};
 use quorate_tests::eventually;
 
 use crate::brokers::Brokers;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Client, Group, GroupRecord, JobQuery, JobState, Message, Start};
+use quorate::admin::{JobQuery, JobState};
+use quorate::{Client, Group, GroupRecord, Message, Start};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 

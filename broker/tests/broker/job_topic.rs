@@ -1,6 +1,7 @@
 //! A broker with the topic `jobs`, and members that consume it.
 
-use quorate::{Client, Group, GroupPartition, GroupRecord, JoinGroup, Message};
+use quorate::admin::GroupPartition;
+use quorate::{Client, Group, GroupRecord, JoinGroup, Message};
 use quorate_broker::Broker;
 
 use crate::world::{Site, connect};

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate::JobState::{Delayed, Parked, Retrying, Running, Waiting};
-use quorate::{
-    Client, ErrorCode, Job, JobPage, JobQuery, JobState, Message, Outcome, RecordAddress, Storage,
-};
+use quorate::admin::JobState::{Delayed, Parked, Retrying, Running, Waiting};
+use quorate::admin::{Job, JobPage, JobQuery, JobState, RecordAddress};
+use quorate::{Client, ErrorCode, Message, Outcome, Storage};
 use quorate_broker::InitMode;
 use quorate_certs::Role;
 use quorate_protocol::TopicId;
@@ -372,7 +371,7 @@ async fn monitor_sees_no_contents_and_changes_need_level_six() {
         (&monitor, true, ErrorCode::AUTHORIZATION_FAILED),
     ] {
         let job = listed(viewer, "none", &[(0, Parked)]).await.remove(0);
-        let parked = viewer.admin().list_aside("none", None).await.unwrap();
+        let parked = viewer.admin().list_parked("none", None).await.unwrap();
         assert_eq!(parked.records[0].attempts, Some(1));
         let hidden = [
             job.contents_hidden,

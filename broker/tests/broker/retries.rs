@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Client, Group, Job, JobQuery, JobState, Message, RecordAddress};
+use quorate::admin::{Job, JobQuery, JobState, RecordAddress};
+use quorate::{Client, Group, Message};
 use quorate_tests::eventually;
 
 use crate::job_topic::{member, next, position, start};

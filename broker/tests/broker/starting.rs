@@ -1,6 +1,7 @@
 //! A broker whose replicas run, but that does not listen for clients yet.
 
-use quorate::{BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, PartitionId};
+use quorate::admin::{BrokerState, ClusterHealth, ClusterStatus};
+use quorate::{BrokerId, Client, PartitionId};
 use quorate_broker::InitMode;
 use quorate_tests::{HeldStart, eventually, topic};
 

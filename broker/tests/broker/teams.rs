@@ -266,7 +266,7 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
         .unwrap();
     eventually("both are parked", async || {
         (b.admin()
-            .count_aside("workers", Some("b.orders"))
+            .count_parked("workers", Some("b.orders"))
             .await
             .unwrap()
             == 2)
@@ -276,7 +276,7 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
     assert_eq!(admin.read("a.dlq").await.unwrap().records.len(), 0);
 }
 
-async fn assert_sees_team_a_only(ops: &quorate::Admin) {
+async fn assert_sees_team_a_only(ops: &quorate::admin::Admin) {
     let listed = ops.groups().await.unwrap();
     let listed: Vec<_> = listed
         .iter()
@@ -335,7 +335,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
         let reset = reset.topic("b.orders");
         assert_denied(&reset.dry_run().await.unwrap_err(), "belongs to client/a");
         let change =
-            |admin: &quorate::Admin| admin.alter_group(group).set("retry_attempts_max", "3");
+            |admin: &quorate::admin::Admin| admin.alter_group(group).set("retry_attempts_max", "3");
         assert_denied(
             &change(&b.admin()).await.unwrap_err(),
             "may not change the consumer group",

@@ -366,7 +366,7 @@ async fn group_continues_in_the_copy_after_promotion() {
     let parked = target
         .client
         .admin()
-        .list_aside("crew", None)
+        .list_parked("crew", None)
         .await
         .unwrap()
         .records;
@@ -425,7 +425,7 @@ async fn record_is_parked_if_its_dead_letter_topic_is_read_only() {
     let parked = async || {
         site.client
             .admin()
-            .list_aside("crew", None)
+            .list_parked("crew", None)
             .await
             .ok()?
             .records

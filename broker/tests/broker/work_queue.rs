@@ -83,7 +83,7 @@ async fn failed_job_does_not_hold_back_the_others() {
     again.reject("it cannot be done");
     group.close().await;
     let admin = client.admin();
-    assert_eq!(admin.count_aside("workers", None).await.unwrap(), 1);
+    assert_eq!(admin.count_parked("workers", None).await.unwrap(), 1);
     let redriven = admin.redrive_group("workers", Some("jobs"));
     assert_eq!(redriven.await.unwrap(), 1);
     let mut group = join(&client).await;
@@ -102,7 +102,7 @@ async fn redrive_leaves_running_jobs_alone() {
     refused.reject("it cannot be done");
     let admin = client.admin();
     eventually("a job that is parked", async || {
-        (admin.count_aside("workers", None).await.unwrap() > 0).then_some(())
+        (admin.count_parked("workers", None).await.unwrap() > 0).then_some(())
     })
     .await;
     let running = next(&mut group).await;
@@ -296,7 +296,7 @@ async fn job_that_kills_its_members_is_parked_alone() {
         }
     }
     let admin = client.admin();
-    let parked = async || admin.count_aside("workers", None).await.unwrap();
+    let parked = async || admin.count_parked("workers", None).await.unwrap();
     while parked().await == 0 {
         let killed = connect(&site, broker.client_address()).await;
         let mut group = join(&killed).await;

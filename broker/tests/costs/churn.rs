@@ -7,7 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate::{Client, GatewayTokenKind, Group, Producer, Storage, Subscription};
+use quorate::admin::GatewayTokenKind;
+use quorate::{Client, Group, Producer, Storage, Subscription};
 use quorate_broker::Broker;
 use quorate_certs::SigningRequest;
 use quorate_tests::{SingleBroker, eventually};

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::{Client, JobQuery, Message};
+use quorate::admin::JobQuery;
+use quorate::{Client, Message};
 use quorate_tests::eventually;
 use stats_alloc::Region;
 

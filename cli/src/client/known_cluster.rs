@@ -5,7 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use quorate::{Cluster, KnownCluster};
+use quorate::KnownCluster;
+use quorate::admin::Cluster;
 use toml::{Table, Value};
 
 /// The file in a directory that `quorate join` wrote.

@@ -22,7 +22,7 @@ pub(crate) const TARGET_KEYS: [&str; 2] = ["client.servers", "client.tunnel"];
 pub(crate) const NO_SERVERS_HELP: &str =
     "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
 const NO_IDENTITY_HELP: &str = "get a context with `quorate join TOKEN` or `quorate dev`, select one with \
-    `quorate ctx use NAME`, or name the files with --ca, --cert and --key";
+    `quorate ctx use NAME`, or name the files with --ca-file, --cert-file and --key-file";
 const DROPPED_TUNNEL_HELP: &str = "name a gateway of those servers with --set client.tunnel=ADDRESS; \
     without one, UDP must reach them, with client.transport=auto and an empty client.proxy";
 /// Enough to send the close message; its answer is not awaited.
@@ -30,7 +30,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The connection options.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Target {
+pub(crate) struct ConnectionOptions {
     /// Use this context instead of the selected one
     #[arg(long, value_name = "NAME")]
     pub(crate) context: Option<String>,
@@ -39,14 +39,17 @@ pub(crate) struct Target {
     #[arg(long, value_name = "A:P,B:P")]
     pub(crate) servers: Option<String>,
     /// CA certificate (PEM) that verifies the brokers
-    #[arg(long = "ca-file", alias = "ca", value_name = "FILE")]
+    #[arg(long = "ca-file", value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
     /// Certificate (PEM) of this client
-    #[arg(long = "cert-file", alias = "cert", value_name = "FILE")]
+    #[arg(long = "cert-file", value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
+    /// Private key (PEM) of this client
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
 }
 
-impl Target {
+impl ConnectionOptions {
     /// These options, with missing ones from `outer`.
     pub(crate) fn or(self, outer: &Self) -> Self {
         Self {
@@ -54,26 +57,9 @@ impl Target {
             servers: self.servers.or_else(|| outer.servers.clone()),
             ca: self.ca.or_else(|| outer.ca.clone()),
             cert: self.cert.or_else(|| outer.cert.clone()),
+            key_file: self.key_file.or_else(|| outer.key_file.clone()),
         }
     }
-}
-
-/// The option for the private key file. `pub` has it without the alias, because its `--key` is the
-/// key of the message.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct PrivateKey {
-    /// Private key (PEM) of this client
-    #[arg(long = "key-file", alias = "key", value_name = "FILE")]
-    pub(crate) key: Option<PathBuf>,
-}
-
-/// The connection options and the private key, as most commands have them.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct ConnectionOptions {
-    #[command(flatten)]
-    pub(crate) target: Target,
-    #[command(flatten)]
-    pub(crate) private_key: PrivateKey,
 }
 
 /// The source of a setting.
@@ -131,8 +117,7 @@ impl Settings {
     /// Merges the context, the environment, `--set` and the options of `target`; later ones
     /// override earlier ones.
     pub(crate) fn resolve(
-        target: &Target,
-        key: Option<&PathBuf>,
+        target: &ConnectionOptions,
         overrides: &[(String, String)],
     ) -> Result<Self, Failure> {
         let mut settings = Self::default();
@@ -152,8 +137,9 @@ impl Settings {
         let files = [
             ("ca_file", target.ca.as_ref()),
             ("cert_file", target.cert.as_ref()),
+            ("key_file", target.key_file.as_ref()),
         ];
-        for (name, path) in files.into_iter().chain([("key_file", key)]) {
+        for (name, path) in files {
             if let Some(path) = path {
                 settings.flag(&format!("client.{name}"), path.display().to_string());
             }
@@ -523,7 +509,7 @@ fn in_section(key: &str, section: &str) -> bool {
 type Chosen = (String, Vec<(String, String)>, ClusterCache);
 
 /// The selected context and its client settings.
-fn chosen_context(target: &Target) -> Result<Option<Chosen>, Failure> {
+fn chosen_context(target: &ConnectionOptions) -> Result<Option<Chosen>, Failure> {
     let named = target.context.as_deref();
     let contexts = match quorate::Contexts::load() {
         Ok(contexts) => contexts,
@@ -600,16 +586,19 @@ mod tests {
 
     #[test]
     fn option_after_the_command_overrides_the_global_one() {
-        let outer = Target {
+        let outer = ConnectionOptions {
             servers: Some("a".to_owned()),
-            ..Target::default()
+            ..ConnectionOptions::default()
         };
-        let inner = Target {
+        let inner = ConnectionOptions {
             servers: Some("b".to_owned()),
-            ..Target::default()
+            ..ConnectionOptions::default()
         };
         assert_eq!(inner.or(&outer).servers.as_deref(), Some("b"));
-        assert_eq!(Target::default().or(&outer).servers.as_deref(), Some("a"));
+        assert_eq!(
+            ConnectionOptions::default().or(&outer).servers.as_deref(),
+            Some("a")
+        );
     }
 
     /// Each source of these ranks sets its keys to `source-RANK`.

@@ -2,7 +2,7 @@
 
 use clap::{ArgAction, Args, Parser, Subcommand};
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::{
     acl, apply, audit, backup, cert, cluster, completions, ctx, debug, dev, doctor, explain,
     gateway, get, group, join, manifests, manual, mirror, producer, publish, quota, read, spool,
@@ -30,9 +30,7 @@ pub(crate) struct CommandLine {
     #[command(flatten)]
     pub(crate) common: Common,
     #[command(flatten)]
-    pub(crate) target: Target,
-    #[command(flatten)]
-    pub(crate) private_key: PrivateKey,
+    pub(crate) connection: ConnectionOptions,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -99,7 +97,6 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Manual(manual::Arguments),
     /// Run a broker
-    #[command(alias = "server")]
     Serve(serve::Arguments),
     /// Initialize, show and change a cluster
     #[command(subcommand)]

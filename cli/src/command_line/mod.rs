@@ -67,7 +67,7 @@ fn parse_from(
 
 /// Refuses an option that names one cluster before a subcommand and another one after it.
 fn check_one_cluster(line: &CommandLine, inner: &ArgMatches) -> Result<(), clap::Error> {
-    let target = &line.target;
+    let target = &line.connection;
     for (id, before) in [("context", &target.context), ("servers", &target.servers)] {
         // Not every subcommand has these options.
         if let (Some(before), Ok(Some(after))) = (before, inner.try_get_one::<String>(id))
@@ -165,32 +165,6 @@ mod tests {
             "sub -x --form earliest",
         ] {
             parse_from(format!("quorate {line}").split(' ')).expect_err(line);
-        }
-    }
-
-    #[test]
-    fn names_that_the_help_leaves_out_keep_working() {
-        for line in [
-            "quorate server",
-            "quorate group aside billing",
-            "quorate group drop billing jobs/0@1 jobs/0@2",
-        ] {
-            parse_from(line.split(' ')).expect(line);
-        }
-    }
-
-    #[test]
-    fn file_options_keep_their_short_names() {
-        for names in [
-            ["--ca", "--cert", "--key"],
-            ["--ca-file", "--cert-file", "--key-file"],
-        ] {
-            let [ca, cert, key] = names;
-            let files = [ca, "a", cert, "b", key, "c"];
-            let line = [&["quorate"], &files[..], &["topic", "list"], &files].concat();
-            let line = parse_from(line).unwrap();
-            assert_eq!(line.target.ca.unwrap().to_str(), Some("a"));
-            assert_eq!(line.private_key.key.unwrap().to_str(), Some("c"));
         }
     }
 }

@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf, absolute};
 use std::{fs, io};
 
-use quorate::{Client, Cluster, JoinedBroker, JoinedCluster};
+use quorate::Client;
+use quorate::admin::{Cluster, JoinedBroker, JoinedCluster};
 use quorate_certs::{AuthorityFiles, ClientFiles, JoinToken, SigningRequest};
 use serde::Serialize;
 

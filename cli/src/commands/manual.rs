@@ -128,7 +128,7 @@ mod tests {
     fn reference_has_nested_commands_and_no_hidden_ones() {
         let text = markdown(&command_line::command());
         assert!(text.contains("\n### quorate topic create\n") && text.contains("--if-not-exists"));
-        assert!(!text.contains("bench-load") && !text.contains("--found-until"));
+        assert!(!text.contains("bench-load"));
         assert_eq!(text.matches("Print only results and errors").count(), 1);
     }
 }

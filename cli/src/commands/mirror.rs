@@ -85,7 +85,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let topics = patterns(&arguments.topics)?;
     let of_context = |name: &String| {
         let mut options = ConnectionOptions::default();
-        options.target.context = Some(name.clone());
+        options.context = Some(name.clone());
         invocation.settings(&options)
     };
     let (from, to) = (of_context(&arguments.from)?, of_context(&arguments.to)?);

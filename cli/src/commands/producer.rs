@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Admin, Client, ProducerName};
+use quorate::Client;
+use quorate::admin::{Admin, ProducerName};
 use quorate_broker::auth::Role;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::quantity::counted;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorate::{Admin, Quota, QuotaReport, TopicQuota};
+use quorate::admin::{Admin, Quota, QuotaReport, TopicQuota};
 use quorate_json::{QuotaListView, QuotaView, TopicQuotaView};
 use quorate_protocol::TOPIC_QUOTA_PREFIX;
 

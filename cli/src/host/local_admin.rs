@@ -35,15 +35,15 @@ pub(crate) struct AdminOptions {
 impl AdminOptions {
     /// The name of the context that the options name; `None`: the selected one.
     pub(crate) fn context<'a>(&'a self, invocation: &'a Invocation) -> Option<&'a str> {
-        let named = self.connection.target.context.as_ref();
+        let named = self.connection.context.as_ref();
         named
-            .or(invocation.target.context.as_ref())
+            .or(invocation.connection.context.as_ref())
             .map(String::as_str)
     }
 
     /// Whether the options name a broker, so that the gateway settings of a context do not apply.
     pub(crate) const fn names_broker(&self) -> bool {
-        self.config.is_some() || self.connection.target.servers.is_some()
+        self.config.is_some() || self.connection.servers.is_some()
     }
 
     /// The client settings of these options.
@@ -60,8 +60,8 @@ impl AdminOptions {
         if let Some(file) = &self.config {
             // The parser finds only conflicts among the options after the command.
             let mut overrides = invocation.overrides.iter();
-            if invocation.target.servers.is_some()
-                || invocation.target.context.is_some()
+            if invocation.connection.servers.is_some()
+                || invocation.connection.context.is_some()
                 || overrides.any(|(key, _)| TARGET_KEYS.contains(&key.as_str()))
             {
                 let message = "--config and another option both name a cluster";
@@ -75,7 +75,7 @@ impl AdminOptions {
             Ok(settings) => settings.context().is_some() || settings.has_target(),
             // Without a directory for contexts, the settings cannot be read.
             Err(_) => {
-                let target = self.connection.target.clone().or(&invocation.target);
+                let target = self.connection.clone().or(&invocation.connection);
                 let is_named = target.context.is_some() || target.servers.is_some();
                 is_named
                     || has_context_directory()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::ConfiguredGroup;
+use quorate::admin::ConfiguredGroup;
 
 use crate::failure::Failure;
 use crate::output::Output;

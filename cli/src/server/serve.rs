@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use quorate_broker::audit::AuditLog;
 use quorate_broker::config::{Config, ConfigSource};
@@ -13,7 +13,6 @@ use serde::Serialize;
 use tokio::sync::{Notify, oneshot};
 
 use crate::failure::{Exit, Failure};
-use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
@@ -48,10 +47,6 @@ pub(crate) struct Arguments {
     /// Allow an empty data directory, and only join: after `quorate cluster replace`
     #[arg(long, conflicts_with = "init")]
     replace: bool,
-    /// Like --init until this time, and like --replace after it. The manifests of version 0.2 use
-    /// it
-    #[arg(long, hide = true, value_name = "TIME", value_parser = values::time, conflicts_with_all = ["init", "replace"])]
-    found_until: Option<SystemTime>,
     /// Start from a copy of the data directory that was taken before the broker shut down. Only if
     /// the original is lost and nothing was acknowledged after the copy
     #[arg(long, conflicts_with_all = ["init", "replace"])]
@@ -69,13 +64,6 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     fn mode(&self) -> InitMode {
-        if let Some(until) = self.found_until {
-            return if clock::wall() < until {
-                InitMode::Init
-            } else {
-                InitMode::Replace
-            };
-        }
         match (self.init, self.replace, self.accept_copy) {
             (true, ..) => InitMode::Init,
             (_, true, _) => InitMode::Replace,

@@ -81,7 +81,7 @@ async fn check_results(site: &Site) {
         let listed = site
             .client
             .admin()
-            .list_aside(name, None)
+            .list_parked(name, None)
             .await
             .unwrap()
             .records;

@@ -659,7 +659,7 @@ async fn dead_letter_over_http_needs_the_callers_right() {
             letters
         );
     }
-    let parked = admin.list_aside("resize", None).await.unwrap();
+    let parked = admin.list_parked("resize", None).await.unwrap();
     assert!(
         format!("{parked:?}").contains("client/other/worker may not"),
         "{parked:?}"

@@ -262,7 +262,7 @@ fn command_without_certificates_names_its_own_flags() {
 
     assert_eq!(ran.code, 2);
     assert!(
-        ran.stderr.contains("--ca, --cert and --key"),
+        ran.stderr.contains("--ca-file, --cert-file and --key-file"),
         "{}",
         ran.stderr
     );

@@ -41,9 +41,9 @@ pub(crate) fn administrator(home: &Home, ready: &Value) -> Vec<String> {
     let servers = ready["client"].as_str().unwrap().to_owned();
     let options = [
         ("--servers", servers),
-        ("--ca", file("ca")),
-        ("--cert", file("cert")),
-        ("--key", file("key")),
+        ("--ca-file", file("ca")),
+        ("--cert-file", file("cert")),
+        ("--key-file", file("key")),
     ];
     let options = options.map(|(option, value)| [option.to_owned(), value]);
     options.concat()
@@ -69,7 +69,7 @@ fn valid_configuration_is_printed_with_sources() {
         printed.stdout
     );
     let set = [
-        "server",
+        "serve",
         "--config",
         "quorate.toml",
         "--print-config",

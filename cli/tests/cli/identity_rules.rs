@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use futures_util::FutureExt;
-use quorate::{Client, ClientBuilder, ClusterHealth, ErrorCode};
+use quorate::admin::ClusterHealth;
+use quorate::{Client, ClientBuilder, ErrorCode};
 use quorate_tests::{PATIENCE, eventually};
 use rcgen::{DnType, SanType};
 use serde_json::Value;

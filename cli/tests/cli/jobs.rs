@@ -132,7 +132,6 @@ fn commands_show_each_job_and_its_holder() {
     }
     let parked = home.json(&words("group parked mailer"));
     assert_eq!(parked["total"], 1);
-    assert_eq!(home.json(&words("group aside mailer")), parked);
 }
 
 #[quorate_tests::test]

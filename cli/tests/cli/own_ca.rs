@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use quorate::{BrokerState, Client, ClusterHealth, ClusterStatus, End, ErrorCode, Message, Start};
+use quorate::admin::{BrokerState, ClusterHealth, ClusterStatus};
+use quorate::{Client, End, ErrorCode, Message, Start};
 use quorate_tests::eventually;
 use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use rcgen::{CustomExtension, DnType, GeneralSubtree, NameConstraints, SanType, date_time_ymd};

@@ -143,14 +143,14 @@ fn unusable_key_file_is_named_with_the_reason() {
     let identity = [
         "--servers",
         "127.0.0.1:1",
-        "--ca",
+        "--ca-file",
         "pki/admins/admin/ca.pem",
-        "--cert",
+        "--cert-file",
         "pki/admins/admin/cert.pem",
     ];
     for (name, content, reason) in keys.unusable_files() {
         let file = keys.write(name, &content);
-        let arguments = [&identity[..], &["--key", &file, "topic", "list"]].concat();
+        let arguments = [&identity[..], &["--key-file", &file, "topic", "list"]].concat();
         for ran in [
             keys.home.run(&arguments),
             keys.check("tls.key_file", &file),
@@ -173,7 +173,7 @@ fn key_in_place_of_any_file_is_not_shown() {
     let home = &keys.home;
     for (name, content, _) in keys.unusable_files() {
         let file = keys.write(name, &content);
-        for flag in ["--ca", "--cert", "--key"] {
+        for flag in ["--ca-file", "--cert-file", "--key-file"] {
             for command in [&["topic", "list", "-vvv"][..], &["doctor"]] {
                 let ran = home.run(&[command, &["--servers", "127.0.0.1:1", flag, &file]].concat());
                 keys.assert_not_shown(&format!("{command:?} {flag} {name}"), &ran);
@@ -227,8 +227,8 @@ fn text_of_a_key_in_place_of_its_path_is_not_shown() {
     let body = String::from_utf8(body.clone()).unwrap();
     for text in [key.clone(), key.replace('\n', "\\n"), body] {
         for command in [&["topic", "list"][..], &["doctor"], &["ctx", "show"]] {
-            let ran = home.run(&[&["--key", &text][..], command].concat());
-            keys.assert_not_shown(&format!("--key TEXT {command:?}"), &ran);
+            let ran = home.run(&[&["--key-file", &text][..], command].concat());
+            keys.assert_not_shown(&format!("--key-file TEXT {command:?}"), &ran);
             let mut command = home.command(command);
             let ran = CommandOutput::of(command.env("QUORATE_CLIENT__KEY_FILE", &text));
             keys.assert_not_shown("QUORATE_CLIENT__KEY_FILE=TEXT", &ran);

@@ -54,7 +54,7 @@ fn exit_status_of_a_command_decides_about_its_message() {
     let expected = expected.map(|(offset, attempt, result)| (offset, attempt, result.to_owned()));
     assert_eq!(handled, expected);
     assert_eq!(worker.end(Signal::TERM), Some(0));
-    let parked = home.json(&["group", "aside", "g"]);
+    let parked = home.json(&["group", "parked", "g"]);
     assert_eq!(parked["records"][0]["offset"], 1);
     let redrive = ["group", "redrive", "g"];
     let counted = home.json(&[&redrive[..], &["--dry-run"]].concat());
@@ -86,14 +86,15 @@ fn refused_messages_are_listed_dropped_and_moved_back() {
         worker.next();
         assert_eq!(worker.end(Signal::TERM), Some(0));
     }
-    let first = home.json(&["group", "aside", "g", "--limit", "1"]);
+    let first = home.json(&["group", "parked", "g", "--limit", "1"]);
     assert_eq!(first["next"], "jobs/0@0");
     assert_eq!(first["records"][0]["attempts"], 1);
-    let rest = home.json(&["group", "aside", "g", "--after", "jobs/0@0"]);
+    let rest = home.json(&["group", "parked", "g", "--after", "jobs/0@0"]);
     assert_eq!(rest["records"][0]["offset"], 1);
-    assert_eq!(home.json(&["group", "drop", "g", "jobs/0@1"])["records"], 1);
-    assert_eq!(home.run(&["group", "drop", "g", "jobs/0@1"]).code, 1);
-    assert_eq!(home.run(&["group", "drop", "g", "jobs@1"]).code, 2);
+    assert_eq!(
+        home.json(&["group", "done", "g", "jobs/0@1", "--yes"])["was"],
+        "parked"
+    );
     let plain = home.run(&["group", "redrive", "d"]);
     assert!(
         plain.stderr.contains("redrive d --dead-letters"),

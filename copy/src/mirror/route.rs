@@ -42,7 +42,7 @@ impl MirrorRoute {
             let mut known = access.revocations.iter();
             ban.banned && !known.any(|known| known.banned && known.principal == ban.principal)
         });
-        let note = |ban: quorate::Revocation| {
+        let note = |ban: quorate::admin::Revocation| {
             format!(
                 "{0} is banned in {target_name}, but not in {source_name}, which may admit it; to ban it in both, run `quorate cert revoke {0} --ban{1}` in {source_name}; only if it is to have access again, run `quorate cert revoke {0} --undo{2}` in {target_name}",
                 ban.principal, self.source_options, self.target_options

@@ -283,8 +283,8 @@ impl AccessPoint {
     }
 }
 
-impl From<&quorate::AccessRule> for RulePoint {
-    fn from(rule: &quorate::AccessRule) -> Self {
+impl From<&quorate::admin::AccessRule> for RulePoint {
+    fn from(rule: &quorate::admin::AccessRule) -> Self {
         Self {
             denies: rule.denies,
             principals: rule.principals.clone(),

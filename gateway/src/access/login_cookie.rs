@@ -17,11 +17,10 @@ use quorate_protocol::internal::{LOGIN_LIFETIME, hex};
 use crate::access::tokens::{NamedCaller, hash};
 use crate::host::Caller;
 
-/// The cookie's name without the part that depends on the key; version 0.1.0 used it as it is. With
-/// the prefix `__Host-` browsers send the cookie over HTTPS only, and only to this host.
+/// The cookie's name without the part that depends on the key. With the prefix
+/// `__Host-` browsers send the cookie over HTTPS only, and only to this host.
 const COOKIE: &str = "__Host-quorate";
-/// Follows the link of a login that is valid only while the host stores it. Earlier versions
-/// ignore it.
+/// Follows the link of a login that is valid only while the host stores it.
 const STORED: &str = "-stored";
 const PURPOSE: &[u8] = b"quorate gateway session 1";
 const NAME_PURPOSE: &[u8] = b"cookie name";
@@ -84,9 +83,7 @@ impl LoginCookies {
     /// The caller that the cookie names; `None` if there is no cookie or this gateway did not sign
     /// it.
     pub(crate) fn caller(&self, headers: &HeaderMap, named: &NamedCaller<'_>) -> Option<Caller> {
-        let names = [self.name.as_str(), COOKIE];
-        let mut values = names.into_iter().filter_map(|name| cookie(headers, name));
-        values.find_map(|value| self.verify(value, named))
+        self.verify(cookie(headers, &self.name)?, named)
     }
 
     fn verify(&self, value: &str, named: &NamedCaller<'_>) -> Option<Caller> {
@@ -96,8 +93,7 @@ impl LoginCookies {
         hmac::verify(&self.key, &claim, &signature).ok()?;
         let claim = String::from_utf8(claim).ok()?;
         let (until, principal) = claim.split_once('.')?;
-        // Cookies of version 0.2 name no link.
-        let (until, link) = until.split_once('-').unwrap_or((until, ""));
+        let (until, link) = until.split_once('-')?;
         let login = format!("{until}-{}", hex(&hash(&claim)));
         let until = Duration::from_secs(until.parse().ok()?);
         let caller = named(principal).ok()?;

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use quorate::ClientQuery;
+use quorate::admin::ClientQuery;
 use quorate_json::{ClientListView, ClusterView};
 use quorate_protocol::rpc;
 use serde::Deserialize;

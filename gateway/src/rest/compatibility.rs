@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::{Storage, TopicSummary};
+use quorate::Storage;
+use quorate::admin::TopicSummary;
 use quorate_protocol::{Access, rpc};
 use serde::{Deserialize, Serialize};
 

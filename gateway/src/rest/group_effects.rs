@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use quorate::RecordAddress;
+use quorate::admin::RecordAddress;
 use quorate_protocol::rpc;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
-use quorate::{ResetGroup, Start};
+use quorate::Start;
+use quorate::admin::ResetGroup;
 use quorate_json::GroupMoveView;
 use quorate_protocol::rpc;
 use serde::Deserialize;

@@ -4,10 +4,9 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::admin::ParkedRecords;
-use quorate::{ConfigureGroup, ConfiguredGroup, RecordAddress};
+use quorate::admin::{ConfigureGroup, ConfiguredGroup, ParkedRecords, RecordAddress};
 use quorate_json::{
-    AsideView, ConfiguredGroupView, DropView, GroupDetailsView, GroupListView, RedriveView,
+    ConfiguredGroupView, DropView, GroupDetailsView, GroupListView, ParkedView, RedriveView,
 };
 use quorate_protocol::{Access, Permission, rpc};
 use serde::{Deserialize, Serialize};
@@ -186,7 +185,7 @@ async fn list_parked(
     caller: Caller,
     GroupPath(group): GroupPath,
     QueryParameters(wanted): QueryParameters<ParkedQuery>,
-) -> Result<JsonResponse<AsideView<'static>>, Problem> {
+) -> Result<JsonResponse<ParkedView<'static>>, Problem> {
     let topic = named(wanted.topic.as_deref())?;
     if let Some(topic) = topic {
         // The topic is looked up with the broker's rights, which would reveal whether it exists.
@@ -203,7 +202,7 @@ async fn list_parked(
     let parked = admin
         .list_parked_page(&group, topic, after.as_ref(), limit)
         .await?;
-    Ok(JsonResponse::new(AsideView::new(&group, &parked)))
+    Ok(JsonResponse::new(ParkedView::new(&group, &parked)))
 }
 
 #[derive(Deserialize)]

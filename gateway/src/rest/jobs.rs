@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use quorate::{JobQuery, RecordAddress};
+use quorate::admin::{JobQuery, RecordAddress};
 use quorate_json::{JobChangeView, JobsView};
 use quorate_protocol::{Access, OpSpec, rpc};
 use serde::Deserialize;
@@ -45,7 +45,7 @@ pub(super) struct JobParameters {
     /// `next` of the page before.
     after: Option<String>,
     /// The maximum number of records in the page.
-    #[cfg_attr(test, schemars(range(min = 1, max = quorate::JobPage::LIMIT_MAX), extend("default" = JobQuery::default().limit)))]
+    #[cfg_attr(test, schemars(range(min = 1, max = quorate::admin::JobPage::LIMIT_MAX), extend("default" = JobQuery::default().limit)))]
     limit: Option<usize>,
     /// Leave out partitions that cannot list their jobs instead of responding with an error.
     partial: Option<bool>,

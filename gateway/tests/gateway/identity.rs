@@ -302,15 +302,11 @@ async fn logins_at_two_gateways_do_not_replace_each_other() {
         .collect();
     assert_ne!(names[0].0, names[1].0);
     let both = cookies.join("; ");
-    for (server, (_, value)) in servers.iter().zip(&names) {
-        // Version 0.1.0 used the same name for all gateways.
-        let released = format!("__Host-quorate={value}");
+    for server in &servers {
         let mut browser = HttpClient::connect(server, None).await;
-        for cookie in [&both, &released] {
-            let with = [("cookie", cookie.as_str())];
-            let answer = browser.with_headers("GET", TOPICS, &with, "").await;
-            assert_eq!(answer.status, 200, "{cookie}");
-        }
+        let with = [("cookie", both.as_str())];
+        let answer = browser.with_headers("GET", TOPICS, &with, "").await;
+        assert_eq!(answer.status, 200);
     }
 }
 

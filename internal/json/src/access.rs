@@ -1,6 +1,6 @@
 //! Access rules, and the history of changes.
 
-use quorate::{AccessRule, HistoryEntry};
+use quorate::admin::{AccessRule, HistoryEntry};
 use serde::Serialize;
 
 use crate::time::timestamp;

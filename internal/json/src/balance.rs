@@ -1,6 +1,6 @@
 //! The balancer's report and settings.
 
-use quorate::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, MoveProgress};
+use quorate::admin::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, MoveProgress};
 use serde::Serialize;
 
 /// The settings of the balancer. `null` means never, or no limit.

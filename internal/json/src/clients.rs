@@ -1,6 +1,6 @@
 //! The connections of clients.
 
-use quorate::ClientReport;
+use quorate::admin::ClientReport;
 use serde::Serialize;
 
 /// What the brokers have seen during one second.

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate::{
-    Alarm, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus, PartitionHealth,
+use quorate::BrokerId;
+use quorate::admin::{
+    Alarm, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus, PartitionHealth,
 };
 use serde::Serialize;
 

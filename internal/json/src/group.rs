@@ -1,7 +1,9 @@
 //! Consumer groups.
 
-use quorate::admin::ParkedRecords;
-use quorate::{ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, MemberId, Partial};
+use quorate::MemberId;
+use quorate::admin::{
+    ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, ParkedRecords, Partial,
+};
 use serde::Serialize;
 
 use crate::group_status::{DeadLettersView, PauseView};
@@ -148,13 +150,13 @@ pub struct ConfiguredGroupView<'a> {
 /// The output of `quorate group parked --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct AsideView<'a> {
+pub struct ParkedView<'a> {
     /// The group.
     pub name: &'a str,
     /// The number of records that the group has parked.
     pub total: u64,
     /// One page of these records.
-    pub records: Vec<AsideRecordView<'a>>,
+    pub records: Vec<ParkedRecordView<'a>>,
     /// The value of `after` for the next page; null on the last page.
     pub next: Option<String>,
 }
@@ -162,7 +164,7 @@ pub struct AsideView<'a> {
 /// A record that a group has parked.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct AsideRecordView<'a> {
+pub struct ParkedRecordView<'a> {
     /// The topic.
     pub topic: &'a str,
     /// The partition.
@@ -310,11 +312,11 @@ impl<'a> From<&'a ConfiguredGroup> for ConfiguredGroupView<'a> {
     }
 }
 
-impl<'a> AsideView<'a> {
+impl<'a> ParkedView<'a> {
     /// The records that a group has parked.
     #[must_use]
     pub fn new(name: &'a str, parked: &'a ParkedRecords) -> Self {
-        let records = parked.records.iter().map(|record| AsideRecordView {
+        let records = parked.records.iter().map(|record| ParkedRecordView {
             topic: &record.topic,
             partition: record.partition.get(),
             offset: record.offset.get(),

@@ -1,6 +1,6 @@
 //! What a reset or a replay does to the records of a consumer group.
 
-use quorate::{MovedPosition, ResetCounts};
+use quorate::admin::{MovedPosition, ResetCounts};
 use serde::Serialize;
 
 /// The output of `quorate group reset --json` and `quorate group replay --json`.

@@ -1,6 +1,6 @@
 //! The pause and the dead letters of a consumer group.
 
-use quorate::{DeadLetterSummary, GroupPause};
+use quorate::admin::{DeadLetterSummary, GroupPause};
 use serde::Serialize;
 
 use crate::time::timestamp;

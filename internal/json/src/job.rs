@@ -1,6 +1,6 @@
 //! The unfinished records of a consumer group.
 
-use quorate::{Job, JobPage, JobState, Partial, RecordAddress};
+use quorate::admin::{Job, JobPage, JobState, Partial, RecordAddress};
 use serde::Serialize;
 
 use crate::group_status::{DeadLettersView, PauseView};

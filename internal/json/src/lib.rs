@@ -36,8 +36,9 @@ pub use cluster::{
 };
 pub use event::{EventView, InheritedView};
 pub use group::{
-    AsideRecordView, AsideView, ConfiguredGroupView, DropView, GroupDetailsView, GroupListView,
-    GroupMemberView, GroupPartitionView, ListedGroupView, OwnedPartitionView, RedriveView,
+    ConfiguredGroupView, DropView, GroupDetailsView, GroupListView, GroupMemberView,
+    GroupPartitionView, ListedGroupView, OwnedPartitionView, ParkedRecordView, ParkedView,
+    RedriveView,
 };
 pub use group_move::{GroupMoveView, MovedPositionView, ResetCountsView};
 pub use group_status::{DeadLettersView, PauseChangeView, PauseView};

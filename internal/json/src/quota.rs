@@ -1,6 +1,6 @@
 //! Quotas and their usage.
 
-use quorate::{Quota, QuotaReport, QuotaUse, TopicQuota};
+use quorate::admin::{Quota, QuotaReport, QuotaUse, TopicQuota};
 use serde::Serialize;
 
 /// The limits that the principals of a pattern share on each broker. `null` means unlimited.

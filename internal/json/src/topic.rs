@@ -2,10 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::{
-    AlteredTopic, BrokerId, CreatedTopic, DeletedRecords, Flush, PartitionDescription, Storage,
-    TopicDescription, TopicDetails, TopicId, TopicSummary,
+use quorate::admin::{
+    AlteredTopic, CreatedTopic, DeletedRecords, PartitionDescription, TopicDescription,
+    TopicSummary,
 };
+use quorate::{BrokerId, Flush, Storage, TopicDetails, TopicId};
 use serde::Serialize;
 
 /// All topics, in the form of `quorate topic list --json`.

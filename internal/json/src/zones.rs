@@ -1,6 +1,7 @@
 //! The zones of a cluster.
 
-use quorate::{BrokerId, ZoneStatus};
+use quorate::BrokerId;
+use quorate::admin::ZoneStatus;
 use serde::Serialize;
 
 /// One zone, and what would stop without it.

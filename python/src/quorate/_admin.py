@@ -227,10 +227,6 @@ class Admin:
         named = b",".join(text(record, "record") for record in records)
         return await self._count(quick.quorate_group_drop, text(group, "group"), named)
 
-    # The names of versions up to 0.6.
-    list_aside = list_parked
-    drop_aside = drop_parked
-
     async def list_groups(self) -> list[Json]:
         """All consumer groups."""
         return (await self._json(quick.quorate_group_list))["groups"]  # type: ignore[no-any-return]

@@ -660,7 +660,5 @@ class Admin:
     finish_job = _waiting(_admin.Admin.finish_job)
     list_parked = _waiting(_admin.Admin.list_parked)
     drop_parked = _waiting(_admin.Admin.drop_parked)
-    list_aside = list_parked
-    drop_aside = drop_parked
     redrive_dead_letters = _waiting(_admin.Admin.redrive_dead_letters)
     delete_group = _waiting(_admin.Admin.delete_group)

@@ -13,7 +13,6 @@ mod debug_report;
 mod dedup_window;
 mod delete_records;
 mod description;
-mod earlier_names;
 mod gateway_tokens;
 mod group_changes;
 mod group_moves;

@@ -389,7 +389,7 @@ impl Copies {
     /// Stores a revocation of another cluster with its time, so that certificates which were issued
     /// after it stay valid. [`Admin::revoke`] would refuse all that were issued until now. Never
     /// accepts what is refused already. The arguments are the fields of a
-    /// [`Revocation`](crate::Revocation).
+    /// [`Revocation`](crate::admin::Revocation).
     ///
     /// If this future is dropped, the change may still be made.
     ///

@@ -33,7 +33,7 @@ async fn topic_is_created_described_listed_and_deleted() {
     let fine = admin.create_topic("audit").if_not_exists().await.unwrap();
     assert!(!fine.created);
 
-    let names = |topics: Vec<quorate::TopicSummary>| -> Vec<String> {
+    let names = |topics: Vec<quorate::admin::TopicSummary>| -> Vec<String> {
         topics.into_iter().map(|topic| topic.name).collect()
     };
     assert_eq!(names(admin.topics().await.unwrap()), ["audit"]);

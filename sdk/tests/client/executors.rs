@@ -135,7 +135,7 @@ async fn process_gives_result_ids_and_stores_causes() {
     let admin = client.admin();
 
     let stop = eventually("a parked record", async || {
-        (admin.count_aside("billing", None).await.unwrap() > 0).then_some(())
+        (admin.count_parked("billing", None).await.unwrap() > 0).then_some(())
     });
     let bill = |order: HandlerRecord| async move {
         assert_eq!(order.result_id(1), order.derived_id_for("billing", 1));
@@ -147,7 +147,7 @@ async fn process_gives_result_ids_and_stores_causes() {
     };
     group.process(1, stop, bill).await.unwrap();
 
-    let parked = admin.list_aside("billing", None).await.unwrap().records;
+    let parked = admin.list_parked("billing", None).await.unwrap().records;
     let reasons: Vec<_> = parked.iter().map(|job| job.reason.as_deref()).collect();
     assert_eq!(reasons, [Some("db error: no such customer")]);
 }

@@ -131,7 +131,7 @@ async fn members_and_administrators_finish_their_calls() {
         admin.topic("orders").await?;
         admin.groups().await?;
         admin.group("none").await?;
-        admin.list_aside("none", None).await?;
+        admin.list_parked("none", None).await?;
         admin.redrive_group("none", None).await?;
         admin.delete_topic("orders").await.map(drop)
     })

@@ -3,10 +3,11 @@
 //! The listings in `xtask/api` hold the rest of the API; rustdoc does not report this property.
 //! The closures are compiled and never called.
 
+use quorate::admin::{Admin, Revoke};
 use quorate::copy::{Copies, CopyWriter, StoredPartition};
 use quorate::{
-    Admin, Client, Delivery, Events, Group, GroupRecord, PartitionNotices, Producer, ReadStream,
-    Revoke, Spool, SpoolMessages, Subscription, Table, TopicsSubscription,
+    Client, Delivery, Events, Group, GroupRecord, PartitionNotices, Producer, ReadStream, Spool,
+    SpoolMessages, Subscription, Table, TopicsSubscription,
 };
 
 fn is_send(_future: impl Future + Send) {}
@@ -30,7 +31,6 @@ fn futures_of_admin_are_send() {
         is_send(Admin::cluster_status(any()));
         is_send(Admin::cluster_status_at(any(), any()));
         is_send(Admin::copy_of(any(), any()));
-        is_send(Admin::count_aside(any(), any(), any()));
         is_send(Admin::create_gateway_token(
             any(),
             any(),
@@ -42,7 +42,6 @@ fn futures_of_admin_are_send() {
         is_send(Admin::debug_report(any(), any(), any()));
         is_send(Admin::delete_group(any(), any()));
         is_send(Admin::delete_producer_names(any(), any(), any()));
-        is_send(Admin::drop_aside(any(), any(), any()));
         is_send(Admin::effects_of_finish(any(), any(), any()));
         is_send(Admin::effects_of_record_deletion(any(), any(), any()));
         is_send(Admin::end_access_trial(any(), any()));
@@ -56,8 +55,6 @@ fn futures_of_admin_are_send() {
         is_send(Admin::join(any(), any()));
         is_send(Admin::join_as_broker(any(), any()));
         is_send(Admin::join_tokens(any()));
-        is_send(Admin::list_aside(any(), any(), any()));
-        is_send(Admin::list_aside_page(any(), any(), any(), any(), any()));
         is_send(Admin::partial_group(any(), any()));
         is_send(Admin::partial_groups(any()));
         is_send(Admin::pause_group(any(), any(), any()));

@@ -7,10 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{
-    Admin, BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorKind, PartitionHealth,
-    PartitionId, Start,
-};
+use quorate::admin::{Admin, BrokerState, ClusterHealth, ClusterStatus, PartitionHealth};
+use quorate::{BrokerId, Client, ErrorKind, PartitionId, Start};
 use quorate_tests::{LogDir, eventually, flip, kept_offsets, read_all, topic};
 use rustix::io::Errno;
 

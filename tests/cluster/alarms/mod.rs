@@ -20,7 +20,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use quorate::{Admin, Alarm, BrokerId, BrokerState, ClusterHealth, ClusterStatus};
+use quorate::BrokerId;
+use quorate::admin::{Admin, Alarm, BrokerState, ClusterHealth, ClusterStatus};
 use quorate_broker::alarms::CODES;
 use quorate_tests::eventually;
 

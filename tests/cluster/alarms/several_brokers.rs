@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate::{Admin, BrokerId, ClusterStatus, PartitionId};
+use quorate::admin::{Admin, ClusterStatus};
+use quorate::{BrokerId, PartitionId};
 use quorate_tests::{Nat, eventually, topic};
 
 use crate::alarms::lab::{Lab, usual_names};

@@ -4,7 +4,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate::{Admin, BrokerId, Client, ClusterHealth, PartitionId};
+use quorate::admin::{Admin, ClusterHealth};
+use quorate::{BrokerId, Client, PartitionId};
 use quorate_tests::{eventually, flip, topic};
 use rustix::io::Errno;
 

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use quorate::{Client, ClientBuilder, ClusterHealth, Environment, ErrorCode, Message};
+use quorate::admin::ClusterHealth;
+use quorate::{Client, ClientBuilder, Environment, ErrorCode, Message};
 use quorate_certs::{CA_LIFETIME, InitRequest, Initialised, Issued, Role};
 use quorate_protocol::internal::micros_of;
 use quorate_tests::{PATIENCE, broker_name, client_builder, eventually, now};

@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Client, ClusterHealth, Message, Record};
+use quorate::admin::ClusterHealth;
+use quorate::{Client, Message, Record};
 use quorate_protocol::FEATURE_LEVELS;
 use quorate_protocol::internal::SplitMix;
 

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, Message, PartitionDescription, PartitionId};
+use quorate::admin::PartitionDescription;
+use quorate::{BrokerId, Client, Message, PartitionId};
 
 use crate::host::Slot;
 use crate::large_topic::run;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, Message, PartitionHealth, PartitionId};
+use quorate::admin::PartitionHealth;
+use quorate::{BrokerId, Client, Message, PartitionId};
 
 use crate::large_topic::run;
 use crate::lasting::service::SERVED;

@@ -92,7 +92,9 @@ fn terms(stage: &Stage, world: &mut World) -> Result<BTreeMap<String, u64>, Stri
     })
 }
 
-pub(crate) async fn terms_of(admin: &quorate::Admin) -> quorate::Result<BTreeMap<String, u64>> {
+pub(crate) async fn terms_of(
+    admin: &quorate::admin::Admin,
+) -> quorate::Result<BTreeMap<String, u64>> {
     let metadata = admin.cluster_status().await?.metadata.term;
     let mut terms = BTreeMap::from([("the metadata".to_owned(), metadata.get())]);
     for one in admin.cluster_partitions().await? {

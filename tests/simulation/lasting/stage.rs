@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, ClusterHealth, Start};
+use quorate::admin::ClusterHealth;
+use quorate::{BrokerId, Client, Start};
 
 use crate::host::Slot;
 use crate::large_topic::run;

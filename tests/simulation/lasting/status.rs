@@ -9,7 +9,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate::{Admin, BrokerId, BrokerState, ClusterHealth, ClusterStatus, PartitionHealth};
+use quorate::BrokerId;
+use quorate::admin::{Admin, BrokerState, ClusterHealth, ClusterStatus, PartitionHealth};
 
 use crate::disk::Disk;
 use crate::lasting::findings::Findings;

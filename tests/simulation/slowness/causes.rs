@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate::ClientQuery;
+use quorate::admin::ClientQuery;
 
 use crate::clock;
 use crate::large_topic::run;

@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 
-use quorate::{Client, ClusterHealth};
+use quorate::Client;
+use quorate::admin::ClusterHealth;
 
 use crate::large_topic::run as run_task;
 use crate::lasting::wait_until_healthy;

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::{AccessRule, Admin, ChangeAccess};
 use quorate_broker::auth::{ACCESS_RULES_MAX, Actions};
 use quorate_json::RuleView;
 use serde::Serialize;

@@ -1,6 +1,7 @@
 //! `quorate acl allow|deny PRINCIPAL ACTIONS [TOPIC] [--group NAME]..` and `acl remove ID..`.
 
-use quorate::{AccessRule, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::AccessRule;
 use quorate_json::RuleView;
 
 use crate::client::settings::ConnectionOptions;

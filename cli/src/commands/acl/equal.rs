@@ -1,6 +1,7 @@
 //! Avoids and finds equal access rules, because removing one of two leaves the access in place.
 
-use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::{AccessRule, Admin, ChangeAccess};
 
 use crate::commands::acl::mode::ChangeMode;
 use crate::commands::acl::wanted::WantedRule;

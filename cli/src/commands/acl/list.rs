@@ -1,6 +1,6 @@
 //! `quorate acl list`: lists the access rules.
 
-use quorate::AccessRule;
+use quorate::admin::AccessRule;
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::change;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::ChangeAccess;
+use quorate::admin::ChangeAccess;
 
 use crate::input::values;
 use crate::output::Output;

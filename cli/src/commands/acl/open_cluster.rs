@@ -1,7 +1,8 @@
 //! Warns an administrator that access rules have no effect while one rule allows every client
 //! everything.
 
-use quorate::{AccessRule, Admin, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::{AccessRule, Admin};
 
 use crate::failure::Failure;
 use crate::output::Output;

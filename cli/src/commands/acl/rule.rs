@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate::AccessRule;
+use quorate::admin::AccessRule;
 use quorate_json::RuleView;
 use serde::{Deserialize, Serialize};
 

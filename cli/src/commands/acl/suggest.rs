@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::UsedAccess;
+use quorate::admin::UsedAccess;
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::rule::{FileRule, RulesFile, topics_and_groups};

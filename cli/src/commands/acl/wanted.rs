@@ -1,6 +1,6 @@
 //! A rule that has no id yet.
 
-use quorate::{AccessRule, ChangeAccess};
+use quorate::admin::{AccessRule, ChangeAccess};
 use quorate_broker::auth::Actions;
 
 /// A rule as a command or a file names it.

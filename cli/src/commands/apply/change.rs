@@ -1,6 +1,7 @@
 //! One difference between a file and a cluster, with the requests that check and remove it.
 
-use quorate::{Admin, AlterTopic, Client, ConfigureGroup, ConfiguredGroup, CreateTopic, ErrorCode};
+use quorate::admin::{Admin, AlterTopic, ConfigureGroup, ConfiguredGroup, CreateTopic};
+use quorate::{Client, ErrorCode};
 use quorate_copy::definitions::{SettingTexts, differences};
 use quorate_protocol::GroupSettings;
 

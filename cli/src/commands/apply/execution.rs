@@ -3,7 +3,8 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use indicatif::ProgressBar;
-use quorate::{Client, ConfiguredGroup};
+use quorate::Client;
+use quorate::admin::ConfiguredGroup;
 
 use crate::commands::acl::ChangeMode;
 use crate::commands::apply::change::DefinitionChange;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use quorate::AccessRule;
+use quorate::admin::AccessRule;
 use quorate_broker::auth::ACCESS_RULES_MAX;
 use quorate_copy::definitions::SettingTexts;
 use quorate_protocol::quantity::counted;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use quorate::{AccessRule, Admin, Client, ErrorCode};
+use quorate::admin::{AccessRule, Admin};
+use quorate::{Client, ErrorCode};
 use quorate_broker::auth::Role;
 use quorate_protocol::TOPIC_QUOTA_PREFIX;
 use quorate_protocol::quantity::counted;

@@ -1,7 +1,8 @@
 //! Reads the topics and consumer groups of a cluster as definitions.
 
+use quorate::admin::Admin;
 use quorate::copy::TopicDefinition;
-use quorate::{Admin, Client, ErrorCode};
+use quorate::{Client, ErrorCode};
 use quorate_copy::definitions::changeable;
 use quorate_protocol::{GroupSettings, StorageMode};
 

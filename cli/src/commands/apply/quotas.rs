@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorate::Admin;
+use quorate::admin::Admin;
 use quorate_broker::metadata::{check_quota, check_topic_quota};
 use quorate_protocol::{ChangeQuota, ChangeTopicQuota, TOPIC_QUOTA_PREFIX, Text};
 

@@ -1,6 +1,6 @@
 //! Prints the differences between a file and a cluster, as text or as JSON.
 
-use quorate::AccessRule;
+use quorate::admin::AccessRule;
 use quorate_json::RuleView;
 use serde::Serialize;
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Admin, ErrorCode, TopicQuota};
+use quorate::ErrorCode;
+use quorate::admin::{Admin, TopicQuota};
 use quorate_broker::quotas::owner;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{CheckGrowth, QUOTAS_MAX, TOPIC_QUOTA_PREFIX};

@@ -2,7 +2,7 @@
 //!
 //! Only the old and the new value decide, so the result is the same for an empty topic.
 
-use quorate::AccessRule;
+use quorate::admin::AccessRule;
 
 use crate::commands::acl::RuleLine;
 use crate::commands::apply::definition::{DefinitionKind, NO_LIMIT, readable};

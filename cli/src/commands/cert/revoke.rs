@@ -1,6 +1,6 @@
 //! `quorate cert revoke`: revokes certificates before they expire.
 
-use quorate::{JoinTokenSummary, Revocation, RevocationReport};
+use quorate::admin::{JoinTokenSummary, Revocation, RevocationReport};
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Client, JoinTokenSummary, NewJoinToken};
+use quorate::Client;
+use quorate::admin::{JoinTokenSummary, NewJoinToken};
 use quorate_certs::{ClientFiles, JoinToken, Role, SigningRequest};
 use serde::Serialize;
 

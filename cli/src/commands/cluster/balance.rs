@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Admin, BalanceSettings, Client, SetBalancing};
+use quorate::Client;
+use quorate::admin::{Admin, BalanceSettings, SetBalancing};
 use quorate_json::BalanceSettingsView;
 
 use crate::client::settings::ConnectionOptions;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, BrokerId, MoveProgress};
+use quorate::BrokerId;
+use quorate::admin::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, MoveProgress};
 use quorate_json::BalanceView;
 use quorate_protocol::internal::micros;
 use quorate_protocol::quantity::{DURATIONS, SIZES, counted, rounded_size};

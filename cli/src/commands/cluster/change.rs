@@ -1,6 +1,7 @@
 //! The subcommands that change a cluster.
 
-use quorate::{BrokerId, ChangeCluster, Client, PartitionId};
+use quorate::admin::ChangeCluster;
+use quorate::{BrokerId, Client, PartitionId};
 use quorate_protocol::FEATURE_LEVELS;
 use serde::Serialize;
 

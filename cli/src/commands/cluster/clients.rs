@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, ClientQuery, ClientReport};
+use quorate::BrokerId;
+use quorate::admin::{ClientQuery, ClientReport};
 use quorate_json::ClientListView;
 use quorate_protocol::ListedClient;
 

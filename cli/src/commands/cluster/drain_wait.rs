@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Admin, BrokerId, BrokerState, ClusterStatus, ErrorCode, PartitionHealth};
+use quorate::admin::{Admin, BrokerState, ClusterStatus, PartitionHealth};
+use quorate::{BrokerId, ErrorCode};
 
 use crate::failure::{Exit, Failure};
 use crate::output::encoding::counted;

@@ -1,6 +1,7 @@
 //! `--zone` of `quorate cluster drain` and `undrain`: one request for each broker of the zone.
 
-use quorate::{Admin, BrokerState, BrokerStatus, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::{Admin, BrokerState, BrokerStatus};
 
 use crate::commands::cluster::drain_wait::until_nothing_is_led;
 use crate::failure::{Exit, Failure};

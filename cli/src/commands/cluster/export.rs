@@ -1,7 +1,8 @@
 //! `quorate cluster export`: prints the topics, groups and quotas as a file for `quorate apply`.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate::{AccessRule, Admin, Client, ErrorCode, GroupSummary};
+use quorate::admin::{AccessRule, Admin, GroupSummary};
+use quorate::{Client, ErrorCode};
 use quorate_broker::auth::Role;
 
 use crate::client::principal::own_principal;

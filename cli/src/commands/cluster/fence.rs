@@ -1,6 +1,7 @@
 //! `quorate cluster fence`: makes a cluster refuse writers, because its standby takes over.
 
-use quorate::{Admin, Client};
+use quorate::Client;
+use quorate::admin::Admin;
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;

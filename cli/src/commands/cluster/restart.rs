@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerStatus, Client, ClusterStatus, Outcome};
+use quorate::admin::{BrokerStatus, ClusterStatus};
+use quorate::{Client, Outcome};
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;

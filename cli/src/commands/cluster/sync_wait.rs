@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerState, BrokerStatus, Client, ClusterStatus};
+use quorate::Client;
+use quorate::admin::{BrokerState, BrokerStatus, ClusterStatus};
 
 use crate::failure::{Exit, Failure};
 use crate::output::Output;

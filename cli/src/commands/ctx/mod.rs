@@ -161,7 +161,7 @@ fn forget(
 ) -> Result<(), Failure> {
     let name = &chosen(
         contexts,
-        name.as_deref().or(invocation.target.context.as_deref()),
+        name.as_deref().or(invocation.connection.context.as_deref()),
     )?;
     contexts.settings(name)?;
     let forgotten = contexts.forget(name)?;

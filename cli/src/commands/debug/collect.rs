@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::{Admin, BrokerId, ClusterStatus, DebugPart, DebugReport, ErrorCode, PartitionHealth};
+use quorate::admin::{Admin, ClusterStatus, DebugReport, PartitionHealth};
+use quorate::{BrokerId, DebugPart, ErrorCode};
 use quorate_json::ClusterView;
 use serde::Serialize;
 use serde_json::json;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate::{Client, PartitionHealth};
+use quorate::Client;
+use quorate::admin::PartitionHealth;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::failure::Failure;

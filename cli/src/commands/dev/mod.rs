@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let named = arguments
         .context
         .clone()
-        .or_else(|| invocation.target.context.clone());
+        .or_else(|| invocation.connection.context.clone());
     named.as_deref().map_or(Ok(()), contexts::check_name)?;
     let sets_zone = |(name, _): &(String, String)| name == "node.zone";
     if arguments.zones.is_some_and(|zones| zones > 0) && invocation.overrides.iter().any(sets_zone)

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::{Broker, BrokerId, BrokerLink, Client, Cluster};
+use quorate::admin::{Broker, Cluster};
+use quorate::{BrokerId, BrokerLink, Client};
 use quorate_certs::Identity;
 
 use crate::client::settings::{Settings, addresses};

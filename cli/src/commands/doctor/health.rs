@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use quorate::{
-    BrokerId, BrokerState, BrokerStatus, Client, ClusterHealth, ClusterStatus, ErrorCode,
-};
+use quorate::admin::{BrokerState, BrokerStatus, ClusterHealth, ClusterStatus};
+use quorate::{BrokerId, Client, ErrorCode};
 
 use crate::output::check::Check;
 use crate::output::encoding;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate::{BrokerId, BrokerLink, BrokerState, Client, ClusterStatus, DebugPart};
+use quorate::admin::{BrokerState, ClusterStatus};
+use quorate::{BrokerId, BrokerLink, Client, DebugPart};
 use quorate_protocol::quantity;
 
 use crate::client::settings::Settings;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use quorate::GatewayTokenKind;
+use quorate::admin::GatewayTokenKind;
 use serde::Serialize;
 
 use crate::commands::gateway::{credential, settings, stored};

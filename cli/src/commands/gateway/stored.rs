@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Admin, Client, ErrorCode, GatewayTokenKind, NewGatewayToken};
+use quorate::admin::{Admin, GatewayTokenKind, NewGatewayToken};
+use quorate::{Client, ErrorCode};
 
 use crate::client::settings;
 use crate::failure::{Exit, Failure};

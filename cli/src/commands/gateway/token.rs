@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::{GatewayTokenKind, GatewayTokenSummary};
+use quorate::admin::{GatewayTokenKind, GatewayTokenSummary};
 use serde::Serialize;
 
 use crate::commands::gateway::{credential, settings, stored};

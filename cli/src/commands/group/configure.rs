@@ -1,7 +1,8 @@
 //! `quorate group create NAME` and `quorate group set NAME`: store the settings that all members of
 //! a consumer group share.
 
-use quorate::{Admin, Client, ConfigureGroup, ConfiguredGroup};
+use quorate::Client;
+use quorate::admin::{Admin, ConfigureGroup, ConfiguredGroup};
 use quorate_json::ConfiguredGroupView;
 use serde::Serialize;
 

@@ -1,6 +1,7 @@
 //! `quorate group delete NAME`: deletes a consumer group, or those that match a pattern.
 
-use quorate::{Admin, ErrorCode};
+use quorate::ErrorCode;
+use quorate::admin::Admin;
 use quorate_json::GroupListView;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{is_pattern, matches_pattern};

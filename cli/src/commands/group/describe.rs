@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::Admin;
+use quorate::admin::Admin;
 use quorate_json::{GroupDetailsView, GroupMemberView, GroupPartitionView};
 
 use crate::client::settings::ConnectionOptions;

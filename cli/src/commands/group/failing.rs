@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use quorate::{Job, JobPage, JobQuery, JobState};
+use quorate::admin::{Job, JobPage, JobQuery, JobState};
 use quorate_protocol::internal::CRASH_REASON;
 
 use crate::output::{Output, encoding};

@@ -1,6 +1,6 @@
 //! `quorate group retry` and `group done`: change one unfinished message of a consumer group.
 
-use quorate::{JobState, RecordAddress};
+use quorate::admin::{JobState, RecordAddress};
 use quorate_json::JobChangeView;
 
 use crate::client::settings::ConnectionOptions;

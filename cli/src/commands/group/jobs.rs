@@ -1,7 +1,7 @@
 //! `quorate group jobs NAME`: lists a page of the unfinished messages of a consumer group.
 
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
-use quorate::{Job, JobCursor, JobHolder, JobPage, JobQuery, JobState, Partial};
+use quorate::admin::{Job, JobCursor, JobHolder, JobPage, JobQuery, JobState, Partial};
 use quorate_json::JobsView;
 
 use crate::client::settings::ConnectionOptions;

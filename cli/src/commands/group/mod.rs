@@ -3,7 +3,6 @@
 mod configure;
 mod delete;
 mod describe;
-mod drop;
 mod failing;
 mod incomplete;
 mod job_change;
@@ -48,13 +47,9 @@ pub(crate) enum Command {
     /// Park all messages that have failed at least N times
     Park(park::Arguments),
     /// List the messages that a group has parked, with attempts and reasons
-    #[command(alias = "aside")]
     Parked(parked::Arguments),
     /// Redeliver a group's parked messages or its dead letters
     Redrive(redrive::Arguments),
-    /// Mark parked messages as done
-    #[command(hide = true)]
-    Drop(drop::Arguments),
     /// Delete a group and its positions, or all unused groups that match a pattern
     Delete(delete::Arguments),
 }
@@ -84,7 +79,6 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Replay(arguments) => reset::replay(&arguments, invocation),
         Command::Reset(arguments) => reset::run(&arguments, invocation),
         Command::Redrive(arguments) => redrive::run(&arguments, invocation),
-        Command::Drop(arguments) => drop::run(&arguments, invocation),
         Command::Delete(arguments) => delete::run(&arguments, invocation),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Admin, Job, JobState, RecordAddress};
+use quorate::admin::{Admin, Job, JobState, RecordAddress};
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;

@@ -2,9 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use quorate::admin::ParkedRecords;
-use quorate::{Admin, RecordAddress};
-use quorate_json::AsideView;
+use quorate::admin::{Admin, ParkedRecords, RecordAddress};
+use quorate_json::ParkedView;
 
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::group::incomplete::report;
@@ -69,7 +68,7 @@ async fn list(
     let (parked, missing) = settings
         .with_client(async |client| pages(&client.admin(), arguments).await)
         .await?;
-    let view = AsideView::new(&arguments.name, &parked);
+    let view = ParkedView::new(&arguments.name, &parked);
     if output.is_json() {
         output.object(&view)?;
     } else {
@@ -78,7 +77,7 @@ async fn list(
     Ok(report(output, missing))
 }
 
-fn print(view: &AsideView<'_>, output: &Output) -> Result<(), Failure> {
+fn print(view: &ParkedView<'_>, output: &Output) -> Result<(), Failure> {
     let Some(first) = view.records.first() else {
         let further = if view.total > 0 { "further " } else { "" };
         output.note(format_args!(

@@ -1,6 +1,7 @@
 //! `quorate group reset` and `quorate group replay`: move the positions of a consumer group.
 
-use quorate::{ResetGroup, Start};
+use quorate::Start;
+use quorate::admin::ResetGroup;
 use quorate_json::{GroupMoveView, ResetCountsView};
 use quorate_protocol::quantity::counted;
 

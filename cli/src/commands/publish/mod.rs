@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate::{Event, Events, MessageId};
 
 use crate::client::settings;
-use crate::client::settings::{ConnectionOptions, PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::publish::pipeline::{Outcomes, Pipeline};
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::spooling::SpoolTarget;
@@ -46,10 +46,7 @@ pub(crate) struct Arguments {
     #[arg(conflicts_with = "input")]
     message: Option<String>,
     #[command(flatten)]
-    target: Target,
-    /// Private key (PEM) of this client
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
+    connection: ConnectionOptions,
     /// Publish each line of this file as a message, without its LF, CRLF or CR
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -223,14 +220,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         delay: check_overflow(arguments.delay, "--delay")?,
         ttl: check_overflow(arguments.ttl, "--ttl")?,
     };
-    let private_key = PrivateKey {
-        key: arguments.key_file,
-    };
-    let target = arguments.target;
-    let mut settings = invocation.settings(&ConnectionOptions {
-        target,
-        private_key,
-    })?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     settings.flag_if("producer.ack", arguments.ack);
     if template.is_chained() && settings.get("producer.ack") == Some("none") {
         // Only an ack shows that a message has met its condition.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerState, Client};
+use quorate::Client;
+use quorate::admin::BrokerState;
 use quorate_broker::auth::Role;
 use quorate_json::CreatedView;
 

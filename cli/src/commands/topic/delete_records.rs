@@ -1,6 +1,7 @@
 //! `quorate topic delete-records NAME --before START`: deletes the oldest records of a topic.
 
-use quorate::{Client, DeletedRecords, Start};
+use quorate::admin::DeletedRecords;
+use quorate::{Client, Start};
 use quorate_json::RecordDeletionView;
 use quorate_protocol::quantity::counted;
 

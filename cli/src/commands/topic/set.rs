@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{AlteredTopic, Client, ErrorCode};
+use quorate::admin::AlteredTopic;
+use quorate::{Client, ErrorCode};
 use quorate_json::AlteredView;
 
 use crate::client::settings::{ConnectionOptions, Settings};

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
-use quorate::{BrokerId, BrokerState, Client};
+use quorate::admin::BrokerState;
+use quorate::{BrokerId, Client};
 use quorate_broker::metadata::Topology;
 use tokio::sync::watch;
 

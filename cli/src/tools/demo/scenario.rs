@@ -7,7 +7,8 @@ use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
-use quorate::{Client, PartitionDescription};
+use quorate::Client;
+use quorate::admin::PartitionDescription;
 use quorate_checker::NumberSet;
 use quorate_protocol::internal::millis;
 use tokio::process::{Child, Command};
@@ -172,9 +173,9 @@ impl<'a> Scenario<'a> {
         let admin = self.layout.admin();
         let mut line: Vec<OsString> = vec!["--servers".into(), self.layout.servers().into()];
         for (flag, file) in [
-            ("--ca", "ca.pem"),
-            ("--cert", "cert.pem"),
-            ("--key", "key.pem"),
+            ("--ca-file", "ca.pem"),
+            ("--cert-file", "cert.pem"),
+            ("--key-file", "key.pem"),
         ] {
             line.extend([flag.into(), admin.join(file).into()]);
         }

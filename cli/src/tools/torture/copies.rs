@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, PartitionDescription, PartitionId, Record, TopicDescription};
+use quorate::admin::{PartitionDescription, TopicDescription};
+use quorate::{BrokerId, PartitionId, Record};
 use quorate_checker::{KeptOffsets, ObservedRecord};
 
 use crate::failure::{Exit, Failure};

@@ -6,7 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use quorate::{BrokerId, Client, ErrorCode, PartitionDescription, PartitionId};
+use quorate::admin::PartitionDescription;
+use quorate::{BrokerId, Client, ErrorCode, PartitionId};
 
 use crate::failure::Failure;
 use crate::process::clock;

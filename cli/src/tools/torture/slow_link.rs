@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use quorate::{BrokerId, ErrorCode, PartitionDescription};
+use quorate::admin::PartitionDescription;
+use quorate::{BrokerId, ErrorCode};
 use quorate_checker::KeptOffsets;
 use quorate_protocol::internal::millis;
 use serde::Serialize;

@@ -5,7 +5,8 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::{Admin, BrokerId, GatewayTokenKind};
+use quorate::BrokerId;
+use quorate::admin::{Admin, GatewayTokenKind};
 use quorate_certs::{Authority, ClientFiles, IssueRequest, Issued, Role, SigningRequest};
 use quorate_protocol::StorageId;
 use quorate_tests::{PATIENCE, client_builder, now};

@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{Admin, BrokerId, Client, Message, PartitionId};
+use quorate::admin::Admin;
+use quorate::{BrokerId, Client, Message, PartitionId};
 use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use quorate_protocol::TopicId;
 use quorate_tests::https::client_tls;

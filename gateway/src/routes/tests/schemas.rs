@@ -17,7 +17,7 @@ const HEADER_VALUE: &str = "KeyValue_headers_value";
 /// names, so they never change. All other types are inlined.
 const COMPONENTS: &[(&str, &str)] = &[
     ("AlteredView", "AlteredTopic"),
-    ("AsideView", "AsideRecords"),
+    ("ParkedView", "AsideRecords"),
     ("ClientListView", "ClientList"),
     ("ClusterSummary", "SimpleHealth"),
     ("ClusterView", "Cluster"),

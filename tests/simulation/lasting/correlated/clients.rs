@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::{BrokerId, Client, ClusterHealth, Message, MessageId, PartitionId, Start};
+use quorate::admin::ClusterHealth;
+use quorate::{BrokerId, Client, Message, MessageId, PartitionId, Start};
 use quorate_tests::Content;
 use tokio::time::{sleep, timeout};
 
