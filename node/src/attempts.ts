@@ -1,6 +1,6 @@
 // Calls a handler, and turns its result into an answer for each of its jobs.
 
-import { isError, QuorateError, textOf, withCauses } from './errors.js';
+import { isError, textOf, withCauses } from './errors.js';
 import type { Gateways } from './gateways.js';
 import { callHandler } from './handler.js';
 import { type BatchJob, type Handler, Reject, Retry, type RunningJob } from './job.js';
@@ -13,8 +13,8 @@ import { type AttemptSpan, telemetry } from './telemetry.js';
 export type Delivery = RecordEvent & {
   attempt: number;
   derived_id: string;
-  result_id?: string;
-  id_seed?: string;
+  result_id: string;
+  id_seed: string;
   receipt: string;
 };
 
@@ -141,23 +141,16 @@ export class Attempts {
   }
 
   #jobOf({ delivery, lost: { signal } }: TakenJob): RunningJob {
-    const { receipt, attempt, derived_id: derivedId, result_id: resultId = '', id_seed: seed } = delivery;
+    const { receipt, attempt, derived_id: derivedId, result_id: resultId, id_seed: seed } = delivery;
     const job = Object.assign(new StoredRecord(wireOf(delivery)), { attempt, derivedId, resultId, signal });
-    if (!resultId) Object.defineProperty(job, 'resultId', { enumerable: false, get: () => this.#refuseId('resultId', '0.6') });
 
     const resultIdOf = (number: number): string => {
       check('the number of a result', number, UINT32);
-      return messageId(`${seed ?? this.#refuseId('resultIdOf', '0.7')}\n${number}\n${this.context.group}`);
+      return messageId(`${seed}\n${number}\n${this.context.group}`);
     };
     const extend = async (): Promise<boolean> => !signal.aborted && this.context.extend(receipt);
     // Not enumerable, so that a copy of the job can go to a worker thread.
     return Object.defineProperties(job, { resultIdOf: { value: resultIdOf }, extend: { value: extend } }) as RunningJob;
-  }
-
-  /** With `undefined` as its id, a result would get a random one, and could be stored twice. */
-  #refuseId(name: string, version: string): never {
-    this.mistake = new QuorateError(`\`job.${name}\` needs a gateway of version ${version} or newer; upgrade the brokers`, { code: 'EPROTO' });
-    throw this.mistake;
   }
 }
 

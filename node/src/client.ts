@@ -43,7 +43,7 @@ export class Client {
 
   /**
    * Like `publish`, but stores the messages next to each other in one partition, or stores none.
-   * Those without a key and a partition follow the others. Needs a gateway of version 0.6.
+   * Those without a key and a partition follow the others.
    *
    * @throws {PublishError} No message has a receipt.
    */

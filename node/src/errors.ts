@@ -102,7 +102,16 @@ export interface Problem {
   retry_after_ms?: number | null;
 }
 
+/** The field that a gateway has refused a request for, because it does not know it. */
+export function unknownFieldIn(detail: string): string | undefined {
+  return /unknown field `(\w+)`/.exec(detail)?.[1];
+}
+
 export function fromProblem({ status, code, detail, retryable, outcome = 'unknown', retry_after_ms }: Problem): QuorateError {
+  // Every gateway since 0.9 knows the fields that this package needs.
+  const field = status === 400 ? unknownFieldIn(detail) : undefined;
+  if (field) return new UnusableGateway(`the gateway lacks \`${field}\`, so it is older than version 0.9; upgrade the brokers`, { code, outcome });
+
   // These also stand for the end of one gateway, which the others survive.
   retryable ||= status === 503 || status === 504;
   return new Refusal(`${detail} (${code})`, { code, outcome, retryable, retryAfterMs: retry_after_ms ?? 0 }, status);

@@ -2,7 +2,7 @@ import { untilAbort } from './aborts.js';
 import { openStream } from './event-stream.js';
 import type { Feed, Wanted } from './feed.js';
 import type { Attempt } from './gateways.js';
-import { OldGateway, SharedSocket, SILENCE_MAX_MS } from './shared-socket.js';
+import { SharedSocket, SILENCE_MAX_MS } from './shared-socket.js';
 
 /** How long new connections to a gateway are streams, after it could not carry them on a socket. */
 const STREAMS_MS = 60_000;
@@ -31,10 +31,6 @@ export class Feeds {
         const leave = socket.use();
         try {
           if (await untilAbort(socket.opened, signal)) return await socket.subscribe(wanted, token, signal);
-        } catch (error) {
-          if (!(error instanceof OldGateway)) throw error;
-          state.streamsUntil = Date.now() + STREAMS_MS;
-          break;
         } finally {
           leave();
         }

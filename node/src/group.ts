@@ -1,14 +1,14 @@
 import { hostname } from 'node:os';
 import { text } from 'node:stream/consumers';
 import { debuglog } from 'node:util';
-import { QuorateError, UnusableGateway } from './errors.js';
-import type { Call, Gateways, Send } from './gateways.js';
+import { QuorateError } from './errors.js';
+import type { Call, Gateways } from './gateways.js';
 import { checkHandler } from './handler.js';
 import type { HandlerStarts } from './handler-starts.js';
 import type { BatchJob, Handler, RunningJob } from './job.js';
-import { type Confirmation, type Connection, fromRefusal, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
+import { type Confirmation, type Connection, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
 import { check, type OrNull, pathOf, STRINGS, wholeMs, withoutNulls } from './options.js';
-import { lacksField } from './socket-messages.js';
+import { errorOfMessage, unknownField } from './socket-messages.js';
 import { WebSocket } from './websocket.js';
 
 /** The settings that all members of a group share. A duration may have a unit, such as `5s`. */
@@ -29,7 +29,7 @@ export interface GroupSettings {
 export interface MemberSettings {
   /**
    * A job whose handler takes longer without `job.extend()` fails its attempt, and is taken from
-   * this worker. At most 7 days. Default 0: no limit. Needs a gateway of version 0.7.
+   * this worker. At most 7 days. Default 0: no limit.
    */
   handle_timeout_ms?: number;
 }
@@ -67,9 +67,6 @@ interface Program<Given> {
 /** The gateway's limit of unanswered records. */
 const SLOTS_MAX = 1_000;
 const WAIT_MAX_MS = 600_000;
-const NO_BATCHES = 'this gateway is older than version 0.9, so a batch has only one record of each partition; upgrade the brokers';
-const UNKNOWN_GROUP = 'QRT-0410';
-const NO_TIME_LIMIT = '`handle_timeout_ms` needs a gateway of version 0.7 or newer; upgrade this broker';
 
 export async function run(gateways: Gateways, program: Program<RunningJob>, given?: OrNull<RunOptions>): Promise<void> {
   const { parallel = 1, ...options } = gateways.options<RunOptions>('run', given);
@@ -119,16 +116,9 @@ async function consume(gateways: Gateways, topics: string[], work: Work, options
       const connection = await join(gateways, call, { group, topics, max: slots }, worker, hasBatches);
       const { reply, gateway } = connection;
       previous = reply.member;
-      if (reply.lease_ms === undefined && member.receipts.length > 0) {
-        // This gateway is too old to continue the jobs.
-        await leave(connection);
-        await member.abandonJobs();
-        continue;
-      }
 
       try {
         if (!call.endless) reportJoin(gateways, group, reply);
-        if (hasBatches && reply.lease_ms === undefined && !connection.requeuesLater) gateways.warnOnce(`group ${group}: ${NO_BATCHES}`);
         onConnect?.(gateway);
       } catch (error) {
         await leave(connection);
@@ -150,7 +140,7 @@ async function consume(gateways: Gateways, topics: string[], work: Work, options
   }
 }
 
-/** Joins at the first gateway that works. One before version 0.7 refuses the fields of `worker`. */
+/** Joins at the first gateway that works. */
 function join(
   gateways: Gateways,
   call: Call,
@@ -161,43 +151,25 @@ function join(
   return gateways.retry(call, async (send, gateway, token) => {
     const socket = await WebSocket.open(send);
     const messages = socket.messages<SocketMessage>();
-    const ask = async (more: object): Promise<SocketMessage | undefined> => {
-      socket.send({ type: 'join', ...wanted, one_per_partition: true, raw: true, ...more });
+    const ask = async (request: object): Promise<SocketMessage | undefined> => {
+      socket.send(request);
       const next = await messages.next();
       if (next.done) return undefined;
       // A gateway of version 0.9 lets the leases of the last connection expire instead.
-      return lacksField(next.value, 'previous') ? ask({ ...more, previous: undefined }) : next.value;
+      return unknownField(next.value) === 'previous' ? ask({ ...request, previous: undefined }) : next.value;
     };
 
+    const order = hasBatches ? { one_per_partition: false, requeue_later: true } : { one_per_partition: true };
     // A join must not create a group that was deleted meanwhile, and start over.
-    const fields = { ...worker, create: !call.endless };
-    let reply = await ask(hasBatches ? { ...fields, one_per_partition: false, requeue_later: true } : fields);
-    const knowsBatches = hasBatches && !lacksField(reply, 'requeue_later');
-    if (hasBatches && !knowsBatches) reply = await ask(fields);
-    const resumes = !lacksField(reply, 'name');
+    const reply = await ask({ type: 'join', ...wanted, ...order, raw: true, ...worker, create: !call.endless });
     try {
-      if (!resumes) {
-        if (worker.handle_timeout_ms) throw new UnusableGateway(NO_TIME_LIMIT, { code: 'EPROTO' });
-        if (call.endless) await checkExists(send, wanted.group);
-        reply = await ask({});
-      }
-      if (reply?.type === 'ack') {
-        const requeuesLater = knowsBatches && resumes && reply.lease_ms === undefined;
-        return { socket, messages, reply, resumes, requeuesLater, gateway, token };
-      }
-      throw reply?.type === 'error' ? fromRefusal(reply) : new Error('the gateway has not confirmed the join');
+      if (reply?.type === 'ack') return { socket, messages, reply, requeuesLater: hasBatches && reply.lease_ms === undefined, gateway, token };
+      throw reply?.type === 'error' ? errorOfMessage(reply) : new Error('the gateway has not confirmed the join');
     } catch (error) {
       await messages.return();
       throw error;
     }
   });
-}
-
-/** The join that follows reports all other errors itself. */
-async function checkExists(send: Send, group: string): Promise<void> {
-  const path = `${pathOf('group', group)}?partial=true`;
-  const described = await send({ method: 'GET', path }).then(text, (error: unknown) => error);
-  if (described instanceof QuorateError && described.code === UNKNOWN_GROUP) throw described;
 }
 
 async function leave({ socket, messages }: Connection): Promise<void> {

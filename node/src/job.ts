@@ -6,7 +6,7 @@ export interface Job extends StoredRecord {
   readonly attempt: number;
   /**
    * The same in every delivery to this group: the id of a message that the handler publishes, or a
-   * unique key in a database. With a gateway before version 0.6, reading it ends `run`.
+   * unique key in a database.
    */
   readonly resultId: string;
   /**
@@ -26,7 +26,7 @@ export interface Job extends StoredRecord {
 export interface RunningJob extends Job {
   /**
    * The id of one of several results, the same as `result_id(number)` in the other clients. Number
-   * 0 is `resultId`. With a gateway before version 0.7, a call ends `run`.
+   * 0 is `resultId`.
    */
   readonly resultIdOf: (number: number) => string;
   /** Restarts `handle_timeout_ms`. Resolves to false if the job was taken from this worker. */

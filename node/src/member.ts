@@ -1,10 +1,10 @@
 import { onAbort } from './aborts.js';
 import { type Answer, Attempts, type Delivery, placeOf, type TakenJob } from './attempts.js';
-import { QuorateError, textOf, UnusableGateway } from './errors.js';
+import { QuorateError, textOf } from './errors.js';
 import { onExit } from './exits.js';
 import type { Gateways } from './gateways.js';
 import type { HandlerStarts } from './handler-starts.js';
-import { type ErrorMessage, errorOfMessage, lacksField } from './socket-messages.js';
+import { type ErrorMessage, errorOfMessage } from './socket-messages.js';
 import { goesBack, inPartitionOrder, WaitingJobs } from './waiting-jobs.js';
 import type { WebSocket } from './websocket.js';
 
@@ -30,8 +30,6 @@ export interface Connection {
   socket: WebSocket;
   messages: AsyncGenerator<SocketMessage, void>;
   reply: Confirmation;
-  /** Whether the gateway has accepted `resume`, as it does from version 0.7 on. */
-  resumes: boolean;
   /** Whether a record that goes back takes the later ones of its partition with it. */
   requeuesLater: boolean;
   gateway: string;
@@ -62,7 +60,7 @@ const ARRIVAL_CHECKS_PER_LIMIT = 4;
 export class Member {
   /** The answers for which the stopping member has got a refusal, or no reply. */
   lostAtStop = 0;
-  /** The next batch. For `run`: what a gateway before version 0.7 sends beyond the slots. */
+  /** The jobs that no handler has yet, such as those of the next batch. */
   readonly #waiting = new WaitingJobs();
   #batchTimer: NodeJS.Timeout | undefined;
   #isBatchStarting = false;
@@ -267,8 +265,8 @@ export class Member {
       const { msg, topic, partition, from, to, reason } = message;
       if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);
     } else if (id === undefined) {
-      if (message.type === 'error') throw fromRefusal(message);
-    } else if (message.type === 'error' && id === 'renew' && fromRefusal(message).retryable) {
+      if (message.type === 'error') throw errorOfMessage(message);
+    } else if (message.type === 'error' && id === 'renew' && errorOfMessage(message).retryable) {
       this.#sentToken = undefined;
     } else if (message.type === 'error' && message.error.code === 'THROTTLED') {
       setTimeout(() => this.#send(id), THROTTLED_PAUSE_MS).unref();
@@ -284,10 +282,9 @@ export class Member {
 
       // The gateway still counts on the jobs that were ignored, and a new connection gets them.
       if (this.#waiting.noteReply(id) && message.type === 'error') this.#connection?.socket.abort();
-      // A gateway of version 0.4 knows no `stop`, and gives the jobs back when the member leaves.
-      if (message.type !== 'error' || (type === 'stop' && message.error.code === 'BAD_REQUEST')) return;
+      if (message.type !== 'error') return;
       const what = type === 'settle' ? 'an answer was not stored' : `the gateway has refused \`${type}\``;
-      this.#warn(`${what}: ${message.error.message}`, fromRefusal(message));
+      this.#warn(`${what}: ${message.error.message}`, errorOfMessage(message));
     }
   }
 
@@ -441,15 +438,7 @@ export class Member {
     if (this.#connection?.requeuesLater && answers.some(goesBack)) {
       this.#waiting.ignoreUntilReply(id, answers.map(({ delivery }) => delivery));
     }
-
-    if (this.#connection?.resumes !== false || !fields.requeue) {
-      this.#request(id, { type: 'settle', ...fields }, receipts);
-      return;
-    }
-    // An older gateway takes jobs back only from a member that stops.
-    const { requeue, ...others } = fields;
-    if (counted > 0) this.#request(id, { type: 'settle', ...others }, receipts);
-    this.#request(counted > 0 ? `requeue-${id}` : id, { type: 'stop', group: this.work.group, requeue }, receipts);
+    this.#request(id, { type: 'settle', ...fields }, receipts);
   }
 
   #request(id: string, request: { type: string } & Record<string, unknown>, receipts: string[] = []): void {
@@ -477,9 +466,4 @@ function silenceMaxMs(leaseMs: number | undefined): number {
 
 export function unconfirmed(answers: number): string {
   return `${answers} answers were not confirmed; their jobs may be delivered again`;
-}
-
-export function fromRefusal(refusal: ErrorMessage): QuorateError {
-  if (!lacksField(refusal, 'one_per_partition', 'raw')) return errorOfMessage(refusal);
-  return new UnusableGateway('`run` needs a gateway of version 0.4 or newer; upgrade this broker', { code: refusal.qrt });
 }

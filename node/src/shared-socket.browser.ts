@@ -5,7 +5,7 @@ import { fromProblem, Interruption, QuorateError, Refusal } from './errors.js';
 import type { Feed, Wanted } from './feed.js';
 import { pageSignal } from './page.js';
 import { SocketFeed, type SubscriptionMessage } from './socket-feed.js';
-import { type ErrorMessage, errorOfMessage, lacksField } from './socket-messages.js';
+import { type ErrorMessage, errorOfMessage } from './socket-messages.js';
 
 export { SILENCE_MAX_MS } from './requests.js';
 
@@ -16,9 +16,6 @@ const POLICY_VIOLATION = 1008;
 
 type Notice = { type: 'info'; msg: 'topic_deleted' | 'draining'; topic: string };
 type Message = (SubscriptionMessage | ErrorMessage | Notice | { type: 'pong' }) & { request_id?: string; client_id?: string };
-
-/** A gateway before version 0.9 lacks what subscriptions need to share a socket. */
-export class OldGateway extends Error {}
 
 export class SharedSocket {
   /** False if the socket could not be opened. */
@@ -150,7 +147,6 @@ export class SharedSocket {
     this.#send({ ...request, request_id: id });
 
     const reply = await untilAbort(replied, this.#end.signal);
-    if (lacksField(reply, 'background')) throw new OldGateway();
     if (reply.type === 'error') throw errorOfMessage(reply);
   }
 

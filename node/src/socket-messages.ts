@@ -1,6 +1,6 @@
 // What a gateway sends on a WebSocket.
 
-import { fromProblem, type Outcome, type QuorateError } from './errors.js';
+import { fromProblem, type Outcome, type QuorateError, unknownFieldIn } from './errors.js';
 import type { WireRecord } from './records.js';
 
 /** A record, as it comes with `raw`. */
@@ -22,7 +22,7 @@ export function errorOfMessage({ error, qrt: code, retryable, outcome }: ErrorMe
   return fromProblem({ status, code, detail: error.message, retryable, outcome });
 }
 
-/** Whether an older gateway has refused a request because of one of these fields. */
-export function lacksField(message: { type: string } | undefined, ...fields: string[]): boolean {
-  return message?.type === 'error' && fields.some((field) => (message as ErrorMessage).error.message.startsWith(`unknown field \`${field}\``));
+/** The field that a gateway has refused a request for, because it does not know it. */
+export function unknownField(message: { type: string } | undefined): string | undefined {
+  return message?.type === 'error' ? unknownFieldIn((message as ErrorMessage).error.message) : undefined;
 }

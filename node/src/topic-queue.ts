@@ -2,7 +2,7 @@
 // flight, and it has the messages of all calls that have arrived since the last one.
 // An atomic batch has a request of its own.
 
-import { Failures, fromProblem, type Problem, QuorateError, Refusal, UnusableGateway } from './errors.js';
+import { Failures, fromProblem, type Problem, QuorateError, Refusal } from './errors.js';
 import { type Gateways, pause, type Send } from './gateways.js';
 import { CHARACTERS_MAX } from './http.js';
 import { type Encoded, partitionOf } from './message.js';
@@ -277,9 +277,6 @@ class Lane {
       if (results?.length !== open.length) throw new Error('the response has no receipt; is this a Quorate gateway?');
     } catch (error) {
       if (error instanceof QuorateError && error.outcome === 'not_applied') for (const entry of open) entry.undecided--;
-      if (error instanceof Refusal && error.message.includes('unknown field `atomic`')) {
-        throw new UnusableGateway('`publishAtomic` needs a gateway of version 0.6 or newer; upgrade this broker', { code: error.code });
-      }
       throw error;
     }
     const failed: [Entry, QuorateError][] = [];

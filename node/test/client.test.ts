@@ -34,7 +34,6 @@ const client = connect();
 const numbers = (count: number): number[] => [...Array(count).keys()];
 const block = (ms: number): unknown => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 const JOB = { type: 'event', message: { payload: '' }, receipt: '1' };
-const UNKNOWN_NAME = { type: 'error', error: { code: 'BAD_REQUEST', message: 'unknown field `name`, expected one of' } };
 const RECEIPT = { topic: 't', partition: 0, offset: 0, term: 1, timestamp: null, level: 'quorum', duplicate: false };
 
 async function take<T>(count: number, items: AsyncIterable<T>): Promise<T[]> {
@@ -1085,8 +1084,8 @@ test('atomic batch with named ids needs a key in a topic with several partitions
 test('old gateway is named, and a throttled answer is repeated', async (t) => {
   const refusal = (code: string, message: string): object => ({ type: 'error', error: { code, message } });
   const [old, limited] = [await standIn(t, () => 0), await standIn(t, () => 0)];
-  old.server.on('upgrade', (_, socket) => serveSocket(socket, [refusal('BAD_REQUEST', 'unknown field `one_per_partition`')]));
-  await assert.rejects(connect({ gateways: [old.url] }).run('g', ['t'], () => 0), /needs a gateway of version 0.4/);
+  old.server.on('upgrade', (_, socket) => serveSocket(socket, [refusal('BAD_REQUEST', 'unknown field `name`')]));
+  await assert.rejects(connect({ gateways: [old.url] }).run('g', ['t'], () => 0), /older than version 0.9; upgrade the brokers/);
   const replies = [refusal('THROTTLED', 'too many requests'), { type: 'ack' }];
   limited.server.on('upgrade', (_, socket) =>
     serveSocket(socket, [{ type: 'ack' }, JOB], (write) => write({ ...replies.shift(), request_id: '1' })),
@@ -1094,6 +1093,17 @@ test('old gateway is named, and a throttled answer is repeated', async (t) => {
   const stop = new AbortController();
   await connect({ gateways: [old.url, limited.url] }).run('g', ['t'], () => stop.abort(), { signal: stop.signal });
   assert.deepEqual(replies, []);
+});
+
+test('old gateway is named by a request over HTTP', async (t) => {
+  const problem = { status: 400, code: 'QRT-0401', outcome: 'not_applied', detail: 'unknown field `atomic`, expected `records`' };
+  const { url } = await standIn(t, (_, response) =>
+    response.writeHead(400, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem)),
+  );
+
+  const publishing = connect({ gateways: [url] }).publishAtomic('t', [{ value: '' }]);
+
+  await assert.rejects(publishing, { message: /older than version 0.9/, outcome: 'not_applied' });
 });
 
 test('atomic batch is stored whole or not at all', async () => {
@@ -1127,18 +1137,6 @@ test('atomic batch keeps its order, and is not merged or split', async (t) => {
     sender.publish('t', small),
   ]);
   assert.deepEqual(requests, [[false, 1], [true, 2], [true, 3], [false, 1]]);
-});
-
-test('gateway of 0.5 gives no atomic batch and no result id', async (t) => {
-  const problem = { status: 400, code: 'QRT-0401', outcome: 'not_applied', detail: 'unknown field `atomic`, expected `records`' };
-  const { url, server } = await standIn(t, (_, response) =>
-    response.writeHead(400, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem)),
-  );
-  server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack' }, JOB], () => socket.end()));
-  const old = connect({ gateways: [url] });
-  await assert.rejects(old.publishAtomic('t', [{ value: '' }]), { message: /version 0.6/, outcome: 'not_applied' });
-  await assert.rejects(old.run('g', ['t'], (job) => job.resultId), /version 0.6/);
-  await assert.rejects(old.run('g', ['t'], (job) => job.resultIdOf(1)), /version 0.7/);
 });
 
 test('result id is the same in each attempt of one group only', async () => {
@@ -1178,17 +1176,6 @@ test('failure of a handler names up to eight causes', async (t) => {
   const member = connect({ gateways: [url], onWarning: (warning) => stop.abort(warning) });
   await member.run('g', ['t'], () => Promise.reject(error), { signal: stop.signal });
   assert.match((stop.signal.reason as Error).message, /Error: 0: 1: 2: 3+\.{3}3+: 4: 5: 6: 7: 8$/);
-});
-
-test('member does not recreate a deleted group at a gateway of 0.6', async (t) => {
-  const problem = { status: 404, code: 'QRT-0410', detail: 'there is no group g' };
-  const { url, server } = await standIn(t, (_, response) =>
-    response.writeHead(404, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem)),
-  );
-  const sockets: Duplex[] = [];
-  server.on('upgrade', (_, socket) => sockets.push(socket) && serveSocket(socket, [UNKNOWN_NAME], (write) => write({ type: 'ack' })));
-  const onConnect = (): void => assert.equal(sockets.map((socket) => socket.destroy()).length, 1);
-  await assert.rejects(connect({ gateways: [url] }).run('g', ['t'], () => 0, { onConnect }), /no group g/);
 });
 
 test('job of a queue survives lost connections, also during the stop', async (t) => {
@@ -1339,16 +1326,6 @@ test('worker stays while one TLS record arrives slowly', async (t) => {
   const gateways = [`https://127.0.0.1:${(relay.address() as AddressInfo).port}`];
   await connect({ gateways, onWarning: (warning) => warnings.push(warning) }).run('g', ['t'], () => 0, { signal: stop.signal, onConnect: () => connections++ });
   assert.deepEqual([connections, warnings], [1, []]);
-});
-
-test('gateway of 0.6 is joined without a name', async (t) => {
-  const { url, server } = await standIn(t, () => 0);
-  server.on('upgrade', (_, socket) => serveSocket(socket, [UNKNOWN_NAME], (write) => write({ type: 'ack' })));
-
-  const stop = new AbortController();
-  await connect({ gateways: [url] }).run('g', ['t'], () => 0, { signal: stop.signal, onConnect: (gateway) => stop.abort(gateway) });
-  assert.equal(stop.signal.reason, url);
-  await assert.rejects(connect({ gateways: [url] }).run('g', ['t'], () => 0, { settings: { handle_timeout_ms: 1 } }), /version 0.7/);
 });
 
 test('first example of the guide runs and exits', async () => {

@@ -168,13 +168,6 @@ pub struct Settled {
     pub code: ErrorCode,
 }
 
-/// How many records of a work queue a member may have at once. Replaces the earlier number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Capacity {
-    /// Number of records that this broker has leased, including those that are being leased.
-    pub records: u32,
-}
-
 /// The records of a partition that are leased to a member and that are not confirmed as settled:
 /// its answer to an [`Assign`] in a work queue. The leader may have changed since they were leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -251,7 +244,7 @@ pub struct Announce {
     pub record: Option<(u32, LentRecord)>,
 }
 
-/// A [`Capacity`] with conditions. Each of the two frames replaces the other.
+/// How many records of a work queue a member may have at once. Replaces the earlier demand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demand {
     /// Number of records that the member may have from this broker.
@@ -283,7 +276,6 @@ messages! {
     Unassign: UNASSIGN v 1,
     Settle: SETTLE v 1,
     Settled: SETTLED v 1,
-    Capacity: CAPACITY v 1,
     Claim: CLAIM v 1,
     Lend: LEND v 1,
     Missed: MISSED v 1,

@@ -1,9 +1,8 @@
-//! Numbered deliveries of a work queue, and the workers that get them through a gateway. All
-//! frames and requests need `FEATURE_DELIVERIES`.
+//! Numbered deliveries of a work queue, and the workers that get them through a gateway.
 //!
 //! A member numbers the deliveries for which it gives out receipts. A *delivery id* is the member's
-//! id with that number in its upper half. It takes the place of the member's id in a receipt, so a
-//! released client that answers with the receipt names the delivery too.
+//! id with that number in its upper half. It takes the place of the member's id in a receipt, so an
+//! answer with the receipt names the delivery too.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +28,7 @@ pub fn is_delivery_of(id: MemberId, member: MemberId) -> bool {
     id == delivery_id(member, delivery_number(id))
 }
 
-/// Tells a member that every broker of the cluster accepts delivery ids.
+/// Gives the member of a work queue the range of its delivery numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumberDeliveries {
     /// The member uses higher numbers than this. The processes of a named member share its id, so
@@ -86,7 +85,7 @@ pub struct WorkerResumed {
 }
 
 /// How the member of a work queue handles its records. It comes before the demand that it applies
-/// to, and needs `FEATURE_MEMBER_STATE`.
+/// to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberState {
     /// No record reaches a worker before its lease is stored. This never changes.
@@ -105,7 +104,7 @@ wire_code! {
         KEEP = 2,
         /// The worker of a kept record has another connection, so the time begins again now.
         RESUME = 3,
-        /// As `TAKE`, for a worker that gets several records at once. Needs `FEATURE_MEMBER_STATE`.
+        /// As `TAKE`, for a worker that gets several records at once.
         TAKE_SEVERAL = 4,
     }
 }

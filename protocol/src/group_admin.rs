@@ -16,8 +16,6 @@ use crate::wire_code::wire_code;
 wire_code! {
     /// A change of a consumer group.
     GroupChangeKind(u16) {
-        /// Continue at another position, in the partitions that the broker leads.
-        RESET = 1,
         /// Delete the group with its positions. Any broker accepts this.
         DELETE = 2,
         /// Redeliver the parked records, in the partitions that the broker leads.
@@ -69,7 +67,7 @@ pub struct GroupDescription {
     pub settings: Bounded<GroupSetting, 16>,
     /// When the group was created, in microseconds since the Unix epoch.
     pub created_us: u64,
-    /// The first members that the broker knows. [`ListGroupMembers`] finds all.
+    /// Empty: [`ListGroupMembers`] finds them.
     pub members: Bounded<GroupMember, 1024>,
     /// The partitions that the group has consumed, in the order of topic and partition.
     pub partitions: Bounded<GroupPartition, 1024>,
@@ -122,9 +120,9 @@ pub struct ChangeGroup {
     pub kind: GroupChangeKind,
     /// Name of the group.
     pub name: Text<128>,
-    /// For a reset and a redrive: the topic; empty = all that the group has consumed.
+    /// For a redrive: the topic; empty = all that the group has consumed.
     pub topic: Text<128>,
-    /// For a reset: where to continue.
+    /// Unused.
     pub start: StartPosition,
     /// Whether to only report what would change.
     pub dry_run: bool,
@@ -174,26 +172,7 @@ pub struct GroupSet {
     pub settings: Bounded<GroupSetting, 16>,
 }
 
-/// Asks for the records that a consumer group has parked.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListAside {
-    /// Name of the group.
-    pub name: Text<128>,
-    /// The topic; empty = all that the group has consumed.
-    pub topic: Text<128>,
-}
-
-/// The reply to [`ListAside`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AsideList {
-    /// The first records, in the order of topic, partition and offset.
-    pub records: Bounded<(PartitionCursor, Offset), 1024>,
-    /// The number of all such records.
-    pub total: u64,
-}
-
-/// Asks which partitions the broker answers for. This and the following requests need
-/// `FEATURE_FAILING_JOBS`.
+/// Asks which partitions the broker answers for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyGroup {
     /// Name of the group; empty = all groups.
@@ -322,8 +301,6 @@ bodies! {
     GroupChanged,
     SetGroup,
     GroupSet,
-    ListAside,
-    AsideList,
     SurveyGroup,
     GroupSurvey,
     GroupWork,

@@ -1,5 +1,4 @@
 //! Bodies of requests that pause a consumer group or name its topics, and the status of a group.
-//! Brokers before version 0.7 know none of them.
 
 use serde::{Deserialize, Serialize};
 

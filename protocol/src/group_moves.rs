@@ -1,4 +1,4 @@
-//! Bodies of requests that reset or replay a consumer group. They need `FEATURE_JOBS`.
+//! Bodies of requests that reset or replay a consumer group.
 
 use serde::{Deserialize, Serialize};
 

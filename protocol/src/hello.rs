@@ -17,59 +17,19 @@ pub const PROTOCOL_VERSION: u16 = 1;
 /// commands, control records and checkpoints its brokers may write.
 pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=10;
 
+/// The oldest release whose clients and brokers work together with this build.
+pub const OLDEST_RELEASE: &str = "0.9";
+
+/// The bits in `features` that every client and broker sets since [`OLDEST_RELEASE`]. Each side
+/// refuses another one that lacks any of them.
+pub const REQUIRED_FEATURES: u64 = 0x1_F59E;
+
 /// The bit in `features` of a broker that renews certificates, and of a client that asks for it.
 pub const FEATURE_CERTIFICATES: u64 = 1;
-
-/// The bit in `features` of a broker that takes patterns such as `orders.*` in metadata requests,
-/// and of a client that sends them.
-pub const FEATURE_PATTERNS: u64 = 2;
-
-/// The bit in `features` of a broker or client that knows the frames `AssignDetails`, `Suspects`,
-/// `Announce` and `Demand`, and the request `ANSWER_LEASES`. Such a broker also keeps the time of
-/// delayed records.
-pub const FEATURE_FAILING_JOBS: u64 = 4;
-
-/// The bit in `features` of a broker that authorizes streams and `FOR_CALLER` requests for the
-/// caller that a gateway names, and of a broker or client that knows the frame `Inherited`.
-pub const FEATURE_CALLERS: u64 = 8;
-
-/// The bit in `features` of a broker or client that knows the frame `Throttled`.
-pub const FEATURE_QUOTAS: u64 = 16;
 
 /// The bit in `features` of a broker whose cluster has an id, and of a client that knows the frame
 /// [`ClusterIdentity`].
 pub const FEATURE_CLUSTER_ID: u64 = 32;
-
-/// The bit in `features` of a broker or client that knows the request `FIND_SPOOL` and the batches
-/// of spools.
-pub const FEATURE_SPOOLS: u64 = 128;
-
-/// The bit in `features` of a broker that counts all records that a change of a topic deletes, and
-/// of a client that relies on it.
-pub const FEATURE_RETENTION_COUNTS: u64 = 256;
-
-/// The bit in `features` of a broker or client that knows the frame `Fetch`.
-pub const FEATURE_FETCH: u64 = 1024;
-
-/// The bit in `features` of a broker that knows the frame `MemberName` and the requests about jobs,
-/// and of a client that knows `Backoffs` and delivers a delayed record which was retried.
-pub const FEATURE_JOBS: u64 = 4096;
-
-/// The bit in `features` of a broker or client that knows the frames `NumberDeliveries`,
-/// `DeliveryNumbers`, `MemberWorker` and `ReceiptsFailed`, and the request `ANSWER_DELIVERIES`.
-pub const FEATURE_DELIVERIES: u64 = 8192;
-
-/// The bit in `features` of a broker or client that knows the frame `MemberState`, the lease
-/// `TAKE_SEVERAL` and the request `PARK_JOB`.
-pub const FEATURE_MEMBER_STATE: u64 = 16_384;
-
-/// The bit in `features` of a client that reports no requested delay which equals a backoff, and of
-/// a broker that relies on it.
-pub const FEATURE_WAITS: u64 = 32_768;
-
-/// The bit in `features` of a broker that takes one small batch directly behind the StreamOpen of a
-/// PRODUCE stream, and of a client that may send one.
-pub const FEATURE_FIRST_BATCH: u64 = 65_536;
 
 /// The longest batch that may be sent before its stream is accepted. Until then it waits in QUIC's
 /// window, where the broker does not count its memory.
@@ -85,7 +45,7 @@ pub struct Hello {
     pub min_version: u16,
     /// Newest protocol version that the client supports.
     pub max_version: u16,
-    /// Optional features that the client supports, one bit each.
+    /// The features of the client, one bit each.
     pub features: u64,
     /// Name and version of the client library.
     pub sdk: Text<64>,

@@ -1,5 +1,5 @@
 //! Bodies of requests about the unfinished records of a consumer group, and about the processes
-//! that hold them. All need `FEATURE_JOBS`.
+//! that hold them.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use crate::wire_code::wire_code;
 
 wire_code! {
     /// The kind of message in a frame. `0x7F` is never assigned: peers send it so that receivers
-    /// must be able to skip unknown kinds.
+    /// must be able to skip unknown kinds. `0x57` is retired.
     Kind(u8) {
         /// First frame of a client connection.
         HELLO = 0x01,
@@ -88,8 +88,6 @@ wire_code! {
         SETTLE = 0x55,
         /// The answer to SETTLE.
         SETTLED = 0x56,
-        /// How many records of a work queue the member may have.
-        CAPACITY = 0x57,
         /// The records of a work queue that are leased to the member.
         CLAIM = 0x58,
         /// Records of a work queue that the member gets.

@@ -94,9 +94,9 @@ pub use cluster::{
     ClusterHealth, ClusterStatus, ClusterStatusRequest, PartitionCursor, PartitionHealth,
 };
 pub use consumer_group::{
-    Announce, Assign, AssignDetails, AssignTerm, Capacity, Claim, Demand, FailedRecord, Fetch,
-    GroupJoin, GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed,
-    Recall, Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
+    Announce, Assign, AssignDetails, AssignTerm, Claim, Demand, FailedRecord, Fetch, GroupJoin,
+    GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed, Recall,
+    Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
 };
 pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
 pub use copy::{
@@ -119,10 +119,10 @@ pub use gateway::{
     GatewayTokenList, ListGatewayTokens, WithdrawGatewayToken,
 };
 pub use group_admin::{
-    AsideList, ChangeGroup, DescribeGroup, DropParked, GroupChangeKind, GroupChanged,
-    GroupDescription, GroupList, GroupMember, GroupMembers, GroupPartition, GroupSet, GroupSummary,
-    GroupSurvey, GroupWork, ListAside, ListGroupMembers, ListGroups, ListParked, MovedPosition,
-    ParkedList, ParkedRecord, PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
+    ChangeGroup, DescribeGroup, DropParked, GroupChangeKind, GroupChanged, GroupDescription,
+    GroupList, GroupMember, GroupMembers, GroupPartition, GroupSet, GroupSummary, GroupSurvey,
+    GroupWork, ListGroupMembers, ListGroups, ListParked, MovedPosition, ParkedList, ParkedRecord,
+    PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
 };
 pub use group_control::{
     AddGroupTopic, DeadLetterCounts, GroupStatus, GroupStatuses, GroupTopicAdded, MetadataEpoch,
@@ -133,11 +133,9 @@ pub use group_owner::{GroupOwner, GroupOwnerText, GroupOwners, RestoreGroupOwner
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
-    BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_FIRST_BATCH, FEATURE_JOBS,
-    FEATURE_LEVELS, FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS,
-    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, FEATURE_WAITS, FIRST_BATCH_BYTES_MAX, Hello,
-    HelloAck, HelloReject, PROTOCOL_VERSION,
+    BrokerInfo, ClusterIdentity, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, FEATURE_LEVELS,
+    FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject, OLDEST_RELEASE, PROTOCOL_VERSION,
+    REQUIRED_FEATURES,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
@@ -170,9 +168,9 @@ pub use peer::{
     BrokerHeartbeat, BrokerHeartbeatReply, Envelope, ExpiringRecords, FollowerState, IdleHeartbeat,
     LaneOpen, LedPartition, LedRange, PeerAlarms, PeerBody, PeerBootstrap, PeerClients, PeerClock,
     PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerEntry, PeerExpired,
-    PeerExpiredReply, PeerFacts, PeerFigures, PeerForward, PeerForwarded, PeerHello, PeerHelloAck,
-    PeerJoined, PeerMember, PeerMessage, PeerPurpose, PeerRanges, PeerRangesReply, PeerRetention,
-    PeerStart, PeerStarts, PeerStatus, PeerTransfer, PrincipalCounters, SNAPSHOT_CHUNK_BYTES_MAX,
+    PeerFacts, PeerFigures, PeerForward, PeerForwarded, PeerHello, PeerHelloAck, PeerJoined,
+    PeerMember, PeerMessage, PeerPurpose, PeerRanges, PeerRangesReply, PeerRetention, PeerStart,
+    PeerStarts, PeerStatus, PeerTransfer, PrincipalCounters, SNAPSHOT_CHUNK_BYTES_MAX,
     SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, STARTS_FEATURE, SnapshotChunk,
     SnapshotDone, SnapshotFile, SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,
 };

@@ -44,7 +44,7 @@ mod zones;
 
 pub use balancer::planner;
 pub use brokers::reload_slot::Reload;
-pub(crate) use consumer_groups::defaults::GroupDefaults;
+pub(crate) use consumer_groups::defaults::is_default_setting;
 pub(crate) use consumer_groups::pause::GroupPause;
 pub use consumer_groups::state::{ConsumerGroup, GroupAuthors};
 pub use copies::requests::definition as group_definition;

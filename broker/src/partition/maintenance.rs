@@ -115,16 +115,6 @@ impl Registry {
         }
     }
 
-    /// The bytes of the segments that other retention limits of a topic would remove at once from
-    /// the partitions that this broker leads. Brokers of version 0.3 ask for this.
-    #[must_use]
-    pub fn expired_bytes(&self, request: &PeerExpired, now_micros: u64) -> u64 {
-        let (led, limits) = self.led_with_limits(request);
-        led.iter()
-            .map(|partition| partition.expired_bytes(&limits, now_micros))
-            .sum()
-    }
-
     /// The records that other retention limits of a topic would delete from the partitions that
     /// this broker leads.
     pub(crate) async fn expiring_records(

@@ -41,7 +41,7 @@ pub struct Throttle {
     principal: Option<Arc<str>>,
     meter: Option<Arc<PrincipalMeter>>,
     direction: Direction,
-    /// Whether the client knows the frame `Throttled`.
+    /// Whether delays come with notices, which only the streams of QUIC can carry.
     notifies: bool,
     /// The version of the table in which `traffic` was looked up.
     version: u64,

@@ -72,10 +72,8 @@ impl Acceptor {
     fn enqueue(&self, incoming: Incoming, waiting: &mut WaitingAttempts<Incoming>) {
         let id = incoming.orig_dst_cid();
         // The clients that are asked to leave try to return at once. Their handshakes would be
-        // wasted, and would prolong the shutdown. Earlier versions are told after the handshake.
-        let is_unwanted = self.draining.is_cancelled() && backs_off(&id);
-
-        if is_unwanted || self.refused.contains(id) {
+        // wasted, and would prolong the shutdown.
+        if self.draining.is_cancelled() || self.refused.contains(id) {
             incoming.refuse();
         } else {
             let now = self.handshaker.clock.monotonic();

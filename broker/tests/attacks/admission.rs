@@ -106,12 +106,13 @@ async fn assert_refused_at_once(world: &World, endpoint: &quinn::Endpoint) {
 }
 
 #[quorate_tests::test]
-async fn draining_broker_spends_handshakes_only_on_old_clients() {
+async fn draining_broker_spends_no_handshakes() {
     let world = World::with(Setup::default());
+    let (client, _server) = world.connect().await;
+
     world.listener.drain();
 
-    let (old_client, _server) = world.connect().await;
-    assert_refused_at_once(&world, &old_client.endpoint).await;
+    assert_refused_at_once(&world, &client.endpoint).await;
 }
 
 #[quorate_tests::test]

@@ -10,9 +10,9 @@ use quorate_protocol::{
     AckLevel, Acks, BatchBuilder, BatchIdentity, Body, Bounded, CreateTopic, Credit, ErrorCode,
     FRAME_HEADER_LEN, FrameHeader, Hello, HelloAck, InitProducer, InstanceId, Kind, Limits,
     Message, MessageId, MetadataReply, MetadataRequest, Offset, Op, PartitionId, ProduceParams,
-    ProducerGranted, PublishHeader, ReadParams, RecordBatch, RecordDraft, Reply, Request, Sequence,
-    SlowPolicy, Start, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams, Text,
-    TopicCreated, TopicId, TopicSettings, Until, records,
+    ProducerGranted, PublishHeader, REQUIRED_FEATURES, ReadParams, RecordBatch, RecordDraft, Reply,
+    Request, Sequence, SlowPolicy, Start, StreamAccept, StreamOpen, StreamReject, StreamType,
+    SubscribeParams, TaggedReply, Text, TopicCreated, TopicId, TopicSettings, Until, records,
 };
 
 const LIMITS: Limits = Limits {
@@ -118,11 +118,14 @@ impl Pipe {
 
 /// The Hello of an ordinary client.
 pub(crate) fn hello() -> Hello {
-    let kinds = (1..=0x38).map(|kind| (Kind::new(kind), 1));
+    let kinds = (1..=0x38).map(Kind::new).map(|kind| match kind {
+        Kind::REPLY => (kind, TaggedReply::VERSION),
+        _ => (kind, 1),
+    });
     Hello {
         min_version: 1,
         max_version: 1,
-        features: 0,
+        features: REQUIRED_FEATURES,
         sdk: Text::clipped("raw"),
         client_name: Text::clipped("broker tests"),
         instance_id: InstanceId::new(1),

@@ -1,26 +1,22 @@
-//! The limit of attempts of a new group, for each way to create one and each version of a client.
+//! The limit of attempts of a new group, for each way to create one.
 
 use quorate::Client;
-use quorate_protocol::{
-    Bounded, GroupJoin, GroupJoined, GroupParams, GroupSet, GroupSetting, MemberId, Op,
-    ProducerEpoch, SetGroup, StreamType, Text, TopicId,
-};
 
-use crate::world::{Site, broker_and_client, connect};
+use crate::world::{Site, connect};
 
 const LIMIT: &str = "retry_attempts_max";
 const DEAD_LETTER: (&str, &str) = ("dead_letter", "failed");
 
 type NamedSettings = &'static [(&'static str, &'static str)];
 
-/// What the creator names, the limit that follows, and the limit for a client before version 0.7.
-const ROWS: [(NamedSettings, &str, &str); 6] = [
-    (&[], "0", "16"),
-    (&[("dead_letter", "")], "0", "16"),
-    (&[(LIMIT, "0")], "0", "0"),
-    (&[DEAD_LETTER], "16", "16"),
-    (&[(LIMIT, "0"), DEAD_LETTER], "0", "0"),
-    (&[DEAD_LETTER, (LIMIT, "3")], "3", "3"),
+/// What the creator names, and the limit that follows.
+const ROWS: [(NamedSettings, &str); 6] = [
+    (&[], "0"),
+    (&[("dead_letter", "")], "0"),
+    (&[(LIMIT, "0")], "0"),
+    (&[DEAD_LETTER], "16"),
+    (&[(LIMIT, "0"), DEAD_LETTER], "0"),
+    (&[DEAD_LETTER, (LIMIT, "3")], "3"),
 ];
 
 async fn limit_of(client: &Client, group: &str) -> String {
@@ -34,7 +30,7 @@ async fn new_group_has_a_limit_only_with_dead_letters() {
     let client = connect(&site, broker.client_address()).await;
     client.admin().create_topic("jobs").await.unwrap();
 
-    for (row, (named, limit, _)) in ROWS.into_iter().enumerate() {
+    for (row, (named, limit)) in ROWS.into_iter().enumerate() {
         let created = format!("created-{row}");
         let joined = format!("joined-{row}");
         let mut creating = client.admin().create_group(&created);
@@ -47,46 +43,6 @@ async fn new_group_has_a_limit_only_with_dead_letters() {
         let member = joining.await.unwrap();
 
         assert!(member.inherited().is_empty(), "{named:?}");
-        assert_eq!(limit_of(&client, &created).await, limit, "{named:?}");
-        assert_eq!(limit_of(&client, &joined).await, limit, "{named:?}");
-    }
-}
-
-#[quorate_tests::test]
-async fn new_group_of_a_client_before_0_7_has_16_attempts() {
-    let site = Site::new();
-    let (broker, mut old_client) = broker_and_client(&site).await;
-    let client = connect(&site, broker.client_address()).await;
-    old_client.create_topic("jobs").await;
-
-    for (row, (named, _, limit)) in ROWS.into_iter().enumerate() {
-        let settings = Bounded::clipped(named.iter().map(|(name, value)| GroupSetting {
-            name: Text::clipped(name),
-            value: Text::clipped(value),
-        }));
-
-        let created = format!("created-{row}");
-        let request = SetGroup {
-            name: Text::clipped(&created),
-            settings: settings.clone(),
-            create: true,
-        };
-        old_client.ask::<GroupSet>(Op::SET_GROUP, &request).await;
-
-        let joined = format!("joined-{row}");
-        let params = GroupParams {
-            group: Text::clipped(&joined),
-            member: MemberId::new(u128::MAX - 1),
-            epoch: ProducerEpoch::new(0),
-            session_ms: 10_000,
-            stays: false,
-        };
-        let opening = old_client.open(StreamType::GROUP, TopicId::new(0), &params);
-        let mut member = opening.await;
-        let topics = Bounded::clipped([Text::clipped("jobs")]);
-        member.send(&GroupJoin { topics, settings }).await;
-        member.skip_to::<GroupJoined>().await;
-
         assert_eq!(limit_of(&client, &created).await, limit, "{named:?}");
         assert_eq!(limit_of(&client, &joined).await, limit, "{named:?}");
     }

@@ -53,23 +53,23 @@ const ROWS: &[&[Way]] = &[
     &[Ask(Op::CLUSTER_STATUS), Http("GET /v1/cluster", "", "")],
     &[Ask(Op::LIST_CLIENTS), Http("GET /v1/cluster/clients", "", "")],
     &[Http("GET /metrics", "", "")],
-    &[Ask(Op::LIST_GROUP_PAGE), Ask(Op::LIST_GROUPS), Http("GET /v1/groups", "", "")],
-    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::DESCRIBE_GROUP), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::LIST_MEMBER_PROCESSES), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", ""), Http("GET /v1/groups/{name}/effects", "?of=delete", "")],
-    &[Ask(Op::LIST_PARKED), Ask(Op::LIST_ASIDE), Http("GET /v1/groups/{name}/aside", "", "")],
+    &[Ask(Op::LIST_GROUP_PAGE), Http("GET /v1/groups", "", "")],
+    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::LIST_MEMBER_PROCESSES), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", ""), Http("GET /v1/groups/{name}/effects", "?of=delete", "")],
+    &[Ask(Op::LIST_PARKED), Http("GET /v1/groups/{name}/aside", "", "")],
     &[CreateGroup, Http("PUT /v1/groups/{name}", "", r#"{"order":"none"}"#)],
     &[Ask(Op::SET_GROUP), Http("PATCH /v1/groups/{name}", "", r#"{"order":"none"}"#)],
     &[Ask(Op::CHANGE_GROUP), Http("DELETE /v1/groups/{name}", "", "")],
     &[Ask(Op::REPLAY_GROUP), Http("POST /v1/groups/{name}/replay", "", r#"{"from":"earliest","topic":"walk"}"#)],
-    &[Change(GroupChangeKind::RESET), Ask(Op::RESET_GROUP), Http("POST /v1/groups/{name}/reset", "", r#"{"to":"earliest","topic":"walk"}"#)],
+    &[Ask(Op::RESET_GROUP), Http("POST /v1/groups/{name}/reset", "", r#"{"to":"earliest","topic":"walk"}"#)],
     &[Change(GroupChangeKind::REDRIVE), Http("POST /v1/groups/{name}/redrive", "", r#"{"topic":"walk"}"#)],
     &[Ask(Op::DROP_PARKED), Http("POST /v1/groups/{name}/drop", "", r#"{"records":["walk/0@0"]}"#)],
     &[Ask(Op::PAUSE_GROUP), Http("POST /v1/groups/{name}/pause", "", r#"{"for_ms":1}"#)],
     &[Ask(Op::RESUME_GROUP), Http("POST /v1/groups/{name}/resume", "", "{}")],
-    &[Ask(Op::LIST_JOBS), Ask(Op::LIST_JOB_DETAILS), Http("GET /v1/groups/{name}/jobs", "", "")],
+    &[Ask(Op::LIST_JOB_DETAILS), Http("GET /v1/groups/{name}/jobs", "", "")],
     &[Ask(Op::RETRY_JOB), Http("POST /v1/groups/{name}/retry", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::FINISH_JOB), Http("POST /v1/groups/{name}/done", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::PARK_JOB)],
-    &[Ask(Op::ANSWER_LEASES), Ask(Op::ANSWER_DELIVERIES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
+    &[Ask(Op::ANSWER_LEASES), Ask(Op::ANSWER_DELIVERIES), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
     &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"records":[{"value":"x"}]}"#), Http("POST /v1/topics/{name}/ingest", "", "1"), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
     &[Publish("keys"), Http("PUT /v1/topics/{name}/keys/{key}", "", r#"{"value":"x"}"#), Http("DELETE /v1/topics/{name}/keys/{key}", "", "")],
     &[Read, Http("GET /v1/topics/{name}/records", "", "")],
@@ -201,7 +201,7 @@ fn job_body(request: ClientRequest, walk: TopicId) -> Option<Bytes> {
         ClientRequest::ResumeGroup(..) => ResumeGroup { name }.to_bytes(),
         ClientRequest::AddGroupTopic(..) => AddGroupTopic { name, topic }.to_bytes(),
         ClientRequest::CountRemovedJobs(r, _) => CountRemovedJobs { topic, ..r }.to_bytes(),
-        ClientRequest::ListJobs(r, _) | ClientRequest::ListJobDetails(r, _) => ListJobs {
+        ClientRequest::ListJobDetails(r, _) => ListJobs {
             name,
             limit: 1,
             ..r
@@ -236,12 +236,9 @@ fn group_body(way: Way, request: ClientRequest, walk: TopicId) -> Option<Bytes> 
         value: Text::clipped(value),
     };
     Some(match request {
-        ClientRequest::DescribeGroup(r, _) | ClientRequest::DescribeGroupWork(r, _) => {
-            DescribeGroup { name, ..r }.to_bytes()
-        }
+        ClientRequest::DescribeGroupWork(r, _) => DescribeGroup { name, ..r }.to_bytes(),
         ClientRequest::ListGroupMembers(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
         ClientRequest::SurveyGroup(r, _) => SurveyGroup { name, ..r }.to_bytes(),
-        ClientRequest::ListAside(r, _) => ListAside { name, ..r }.to_bytes(),
         ClientRequest::ListParked(r, _) => ListParked { name, ..r }.to_bytes(),
         ClientRequest::SetGroup(..) => {
             let settings = Bounded::clipped([setting("order", "none")]);
@@ -275,7 +272,6 @@ fn group_body(way: Way, request: ClientRequest, walk: TopicId) -> Option<Bytes> 
             ..r
         }
         .to_bytes(),
-        ClientRequest::SettleLoans(r, _) => answers(r).to_bytes(),
         ClientRequest::AnswerLeases(r, _) => AnswerLeases {
             answers: answers(r.answers.clone()),
             ..r

@@ -285,7 +285,7 @@ pub(super) fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct RecordsToRedrive {
     /// Publish the dead letters of the group to the topics that they came from. Other groups skip
-    /// the copies, but plain subscribers, members older than version 0.7 and all groups of a
+    /// the copies, but plain subscribers and all groups of a
     /// compacted topic get them too.
     dead_letters: Option<bool>,
     /// Only this topic. Default: all topics that the group has consumed.

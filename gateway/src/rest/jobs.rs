@@ -19,7 +19,7 @@ pub(super) fn routes() -> Routes {
     Routes::default()
         .get(
             "/v1/groups/{name}/jobs",
-            Guard::request(rpc::LIST_JOBS),
+            Guard::request(rpc::LIST_JOB_DETAILS),
             list,
         )
         .post(
@@ -92,7 +92,7 @@ async fn list(
 ) -> Result<Json<JobsView>, Problem> {
     let query = wanted.query()?;
     if let Some(topic) = &query.topic {
-        authorize_topic(&app, &caller, rpc::LIST_JOBS.spec, &group, topic)?;
+        authorize_topic(&app, &caller, rpc::LIST_JOB_DETAILS.spec, &group, topic)?;
     }
     let page = app.admin_for(&caller).jobs(&group, &query).await?;
     match page.missing {

@@ -173,8 +173,7 @@ async fn create(
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct ChangeQuery {
-    /// Only report the effects of the change. Gateways before version 0.4 ignore this, and make the
-    /// change.
+    /// Only report the effects of the change.
     dry_run: Option<bool>,
 }
 

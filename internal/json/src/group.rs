@@ -36,7 +36,7 @@ pub struct ListedGroupView {
     pub lag: u64,
     /// When it last had a member, or a receipt was answered; `null` if no broker knows of a use.
     pub last_used: Option<String>,
-    /// Number of parked records; null if a broker is older than version 0.7.
+    /// Number of parked records; null if unknown.
     pub parked: Option<u64>,
     /// Null unless the group is paused.
     pub paused: Option<PauseView>,

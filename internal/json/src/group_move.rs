@@ -13,8 +13,8 @@ pub struct GroupMoveView {
     pub changed: bool,
     /// The positions.
     pub positions: Vec<MovedPositionView>,
-    /// The sums over all positions; null if one of them has no counts.
-    pub counts: Option<ResetCountsView>,
+    /// The sums over all positions.
+    pub counts: ResetCountsView,
     /// The unfinished work that is given up, as sentences without their subject.
     pub warnings: Vec<String>,
 }
@@ -31,8 +31,8 @@ pub struct MovedPositionView {
     pub from: u64,
     /// The first record that is not settled now.
     pub to: u64,
-    /// Null if the partition's leader is older than version 0.6.
-    pub counts: Option<ResetCountsView>,
+    /// The records of this partition.
+    pub counts: ResetCountsView,
 }
 
 /// The stored records whose state changes. None is counted twice.
@@ -59,21 +59,20 @@ impl GroupMoveView {
     /// The positions of a group that were moved, or would be.
     #[must_use]
     pub fn new(name: &str, changed: bool, moved: &[MovedPosition]) -> Self {
-        let known = ResetCountsView::sum(moved.iter().filter_map(|at| at.counts));
-        let is_complete = moved.iter().all(|at| at.counts.is_some());
+        let total = ResetCountsView::sum(moved.iter().filter_map(|at| at.counts));
         let positions = moved.iter().map(|at| MovedPositionView {
             topic: at.topic.clone(),
             partition: at.partition.get(),
             from: at.from.get(),
             to: at.to.get(),
-            counts: at.counts.map(|counts| ResetCountsView::sum([counts])),
+            counts: ResetCountsView::sum(at.counts),
         });
         Self {
             name: name.to_owned(),
             changed,
             positions: positions.collect(),
-            counts: is_complete.then_some(known),
-            warnings: known.warnings(is_complete),
+            counts: total,
+            warnings: total.warnings(),
         }
     }
 }
@@ -92,7 +91,7 @@ impl ResetCountsView {
         })
     }
 
-    fn warnings(&self, is_complete: bool) -> Vec<String> {
+    fn warnings(&self) -> Vec<String> {
         let bound = if self.upper_bounds { "up to " } else { "" };
         let doubt = if self.skipped_may_be_delayed {
             ", which may include delayed ones"
@@ -110,10 +109,6 @@ impl ResetCountsView {
                 warnings.push(format!("{verb} {bound}{count} {state} {noun}{remark}"));
             }
         }
-        if !is_complete {
-            let unknown = "gives up all unfinished, parked and delayed messages before the new position and repeats all later ones; a broker before version 0.6 cannot count them";
-            warnings.push(unknown.to_owned());
-        }
         warnings
     }
 }
@@ -128,13 +123,12 @@ mod tests {
             repeated: 7,
             ..ResetCountsView::default()
         };
-        assert!(counts.warnings(true).is_empty());
-        assert!(counts.warnings(false)[0].ends_with("cannot count them"));
+        assert!(counts.warnings().is_empty());
         counts.skipped = 2;
         counts.skipped_may_be_delayed = true;
         counts.upper_bounds = true;
         assert_eq!(
-            counts.warnings(true),
+            counts.warnings(),
             ["skips up to 2 unfinished messages, which may include delayed ones"]
         );
     }

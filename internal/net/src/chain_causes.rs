@@ -13,7 +13,7 @@ pub const WRONG_ORDER: ChainCause = (
 );
 
 /// By the name of the error in the TLS library.
-const CAUSES: [(&str, ChainCause); 8] = [
+const CAUSES: [(&str, ChainCause); 7] = [
     (
         "NameConstraintViolation",
         (
@@ -64,14 +64,6 @@ const CAUSES: [(&str, ChainCause); 8] = [
             "get a new certificate from the CA",
         ),
     ),
-    // Only brokers up to version 0.4 send this one.
-    (
-        "Crl",
-        (
-            "a list in `tls.crl_file` names it, and cannot be verified with its CA",
-            "get the list again from that CA, which needs the key usage cRLSign",
-        ),
-    ),
 ];
 
 /// Explains a message of the TLS library, which may be that of the other side. `None` if it has no
@@ -118,7 +110,6 @@ mod tests {
                 },
             ),
             Error::CertRevoked,
-            Error::InvalidCrlSignatureForPublicKey,
         ];
         let found = errors.map(|error| chain_cause(&error.to_string()));
         assert_eq!(found, CAUSES.map(|(_, cause)| Some(cause)));

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 pub const SILENCES_MAX: u32 = 6;
 /// How often within the limit the received datagrams are counted.
 const CHECKS: u32 = 10;
-/// Begins the first connection id of a client that waits after a refusal. A broker sheds an attempt
-/// before it reads the ClientHello, so nothing in that can say so.
-const BACKS_OFF: &[u8] = b"qrt1";
+/// Begins the first connection id of a client, before its rank. A broker sheds an attempt before it
+/// reads the ClientHello, so the rank cannot be there.
+const RANK_PREFIX: &[u8] = b"qrt1";
 /// A client without a connection loses one rank in this time.
 const RANK_MILLIS: u128 = 250;
 
@@ -38,26 +38,26 @@ impl DialRank {
     /// Of the attempt with this id. One that names no rank counts as a first attempt.
     #[must_use]
     pub fn of(first_id: &ConnectionId) -> Self {
-        match first_id.strip_prefix(BACKS_OFF) {
+        match first_id.strip_prefix(RANK_PREFIX) {
             Some([rank, ..]) => Self(*rank),
             _ => Self::unconnected(Duration::ZERO),
         }
     }
 }
 
-/// The first destination connection id of a client that waits after a refusal.
+/// The first destination connection id of a client, which has its rank.
 #[must_use]
 pub fn first_connection_id(rank: DialRank, random: u128) -> ConnectionId {
     // An id has at most 20 bytes.
     let [random @ .., _] = random.to_le_bytes();
-    ConnectionId::new(&[BACKS_OFF, &[rank.0], &random].concat())
+    ConnectionId::new(&[RANK_PREFIX, &[rank.0], &random].concat())
 }
 
-/// Whether an attempt with this id may be refused. Clients up to version 0.6 would fail to start,
-/// or dial again at once for each partition.
+/// Whether an attempt with this id comes from a program that waits after a refusal. Any other
+/// could dial again at once.
 #[must_use]
 pub fn backs_off(first_id: &ConnectionId) -> bool {
-    first_id.starts_with(BACKS_OFF)
+    first_id.starts_with(RANK_PREFIX)
 }
 
 /// Awaits a step of a handshake. `None`: nothing has arrived for `silence`, or the step has taken
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn id_without_a_rank_counts_as_a_first_attempt() {
-        for id in [BACKS_OFF, &[0; 20]] {
+        for id in [RANK_PREFIX, &[0; 20]] {
             assert_eq!(DialRank::of(&ConnectionId::new(id)), DialRank(1));
         }
     }

@@ -1,5 +1,7 @@
 //! The operations. A row has the code, the request, the reply, the effect, the permission, the name
 //! in the audit log, and what the permission is checked on.
+//!
+//! The codes 24, 25, 27, 29, 52, 74 and 150 are retired, and are never assigned again.
 
 use crate::bounded::Text;
 use crate::operation::declare::operations;
@@ -46,24 +48,12 @@ operations! {
         /// The newest record of a key in a compacted topic, from the leader of its partition.
         FIND_NEWEST = 22: FindNewest(stream::FindNewest) -> stream::NewestFound,
             Read, Read, "read_history", |r| Resource::NONE.in_topic_with_id(r.topic);
-        /// The consumer groups, as far as the broker leads partitions that they consume.
-        LIST_GROUPS = 24: ListGroups(group_admin::ListGroups) -> group_admin::GroupList,
-            Read, DescribeGroup, "list_groups", |_r| Resource::NONE;
-        /// Members and positions of a consumer group in the partitions that the broker leads.
-        DESCRIBE_GROUP = 25: DescribeGroup(group_admin::DescribeGroup) -> group_admin::GroupDescription,
-            Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
-        /// Change a consumer group.
+        /// Delete a consumer group, or redeliver its parked records.
         CHANGE_GROUP = 26: ChangeGroup(group_admin::ChangeGroup) -> group_admin::GroupChanged,
             Change, ManageGroup, "group.change", |r| Resource::group(&r.name).in_topic(&r.topic);
-        /// Answer for records of a work queue that another program has, by their receipts.
-        SETTLE_LOANS = 27: SettleLoans(leases::SettleLoans) -> leases::LoansSettled,
-            Write, Subscribe, "settle_loans", |r| receipts(r);
         /// Create a consumer group, or change its settings.
         SET_GROUP = 28: SetGroup(group_admin::SetGroup) -> group_admin::GroupSet,
             Change, ManageGroup, "group.alter", |r| Resource::group(&r.name);
-        /// The records that a consumer group has parked in the partitions that the broker leads.
-        LIST_ASIDE = 29: ListAside(group_admin::ListAside) -> group_admin::AsideList,
-            Read, DescribeGroup, "list_aside", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Answers for records of a work queue, and leases that outlast their member.
         ANSWER_LEASES = 30: AnswerLeases(leases::AnswerLeases) -> leases::LeasesAnswered,
             Write, Subscribe, "settle_loans", |r| receipts(&r.answers);
@@ -87,18 +77,18 @@ operations! {
         /// The newest changes of the cluster, with their authors.
         CLUSTER_HISTORY = 34: ClusterHistory(history::ListHistory) -> history::HistoryList,
             Read, DescribeCluster, "cluster_history", |_r| Resource::NONE;
-        /// As `DESCRIBE_GROUP`, without members, and with the numbers of running and delayed
-        /// records.
+        /// The positions of a consumer group in the partitions that the broker leads, with the
+        /// numbers of running and delayed records.
         DESCRIBE_GROUP_WORK = 35: DescribeGroupWork(group_admin::DescribeGroup) -> group_admin::GroupWork,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
         /// The members of a consumer group, in pages.
         LIST_GROUP_MEMBERS = 36: ListGroupMembers(group_admin::ListGroupMembers) -> group_admin::GroupMembers,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
-        /// As `LIST_GROUPS`, with pages that end where a frame is full. The page after the last
-        /// group is empty.
+        /// The consumer groups, as far as the broker leads partitions that they consume. The page
+        /// after the last group is empty.
         LIST_GROUP_PAGE = 37: ListGroupPage(group_admin::ListGroups) -> group_admin::GroupList,
             Read, DescribeGroup, "list_groups", |_r| Resource::NONE;
-        /// As `LIST_ASIDE`, in pages and with reasons.
+        /// The records that a consumer group has parked in the partitions that the broker leads.
         LIST_PARKED = 38: ListParked(group_admin::ListParked) -> group_admin::ParkedList,
             Read, DescribeGroup, "list_aside", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Count parked records as done, in a partition that the broker leads.
@@ -140,13 +130,10 @@ operations! {
         /// What clients of the broker have done with topics.
         LIST_USED_ACCESS = 51: ListUsedAccess(access::ListUsedAccess) -> access::UsedAccessList,
             Read, ManageCluster, "list_used_access", |_r| Resource::NONE;
-        /// Refuse certificates of a principal, or accept them again.
-        CHANGE_REVOCATION = 52: ChangeRevocation(revocation::ChangeRevocation) -> revocation::RevocationText,
-            Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
         /// The principals whose certificates are refused.
         LIST_REVOCATIONS = 53: ListRevocations(revocation::ListRevocations) -> revocation::RevocationList,
             Read, Backup, "list_revocations", |_r| Resource::NONE;
-        /// As `CHANGE_REVOCATION`, and the reply names the join tokens that it concerns.
+        /// Refuse certificates of a principal, or accept them again.
         REVOKE = 54: Revoke(revocation::ChangeRevocation) -> revocation::RevocationChanged,
             Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
         /// Create, change or remove a quota.
@@ -212,9 +199,6 @@ operations! {
         /// Delete names of producers.
         DELETE_PRODUCER_NAMES = 118: DeleteProducerNames(producer_names::SelectProducerNames) -> cluster::ClusterChanged,
             Change, ManageCluster, "producer.delete", |_r| Resource::NONE;
-        /// The unfinished records of a consumer group in the partitions that the broker leads.
-        LIST_JOBS = 150: ListJobs(jobs::ListJobs) -> jobs::JobList,
-            Read, DescribeGroup, "list_jobs", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Deliver an unfinished record now, in a partition that the broker leads.
         RETRY_JOB = 151: RetryJob(jobs::ChangeJob) -> jobs::JobChanged,
             Change, ManageGroup, "group.retry", |r| Resource::group(&r.name).in_topic(&r.at.topic);
@@ -224,7 +208,7 @@ operations! {
         /// As `LIST_GROUP_MEMBERS`, with the name, client id and address of each member.
         LIST_MEMBER_PROCESSES = 153: ListMemberProcesses(group_admin::ListGroupMembers) -> jobs::MemberProcesses,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
-        /// Reset a consumer group as `CHANGE_GROUP` does, and count the records that change.
+        /// Reset a consumer group, and count the records that change.
         RESET_GROUP = 154: ResetGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
             Change, ManageGroup, "group.reset", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Deliver records of a consumer group again, and keep the state of all earlier ones.
@@ -251,7 +235,7 @@ operations! {
         /// Wait until the broker has applied a change of the metadata.
         AWAIT_EPOCH = 162: AwaitEpoch(group_control::MetadataEpoch) -> group_control::MetadataEpoch,
             Read, Connect, "metadata", |_r| Resource::NONE;
-        /// As `LIST_JOBS`, with the start of each running attempt and the status of the group.
+        /// The unfinished records of a consumer group in the partitions that the broker leads.
         LIST_JOB_DETAILS = 163: ListJobDetails(jobs::ListJobs) -> jobs::JobDetails,
             Read, DescribeGroup, "list_jobs", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// The delayed and parked records that a change would remove from partitions that the
@@ -292,8 +276,6 @@ operations! {
         PEER_RESTART = 71;
         /// Between brokers: the newest offsets of partitions that the receiver leads.
         PEER_RANGES = 72;
-        /// Between brokers: the bytes that other retention limits of a topic would remove.
-        PEER_EXPIRED = 74;
         /// Between brokers: the receiver reads its configuration again.
         PEER_RELOAD = 75;
         /// Between brokers: the consumer groups that have a position in partitions that the
@@ -314,17 +296,17 @@ operations! {
         /// Between brokers: the sender has an empty data directory, and asks whether the receiver
         /// is in a cluster.
         PEER_BOOTSTRAP = 92;
-        /// Between brokers: as `PEER_EXPIRED`, with the records of each partition.
+        /// Between brokers: the records that other retention limits of a topic would remove.
         PEER_RETENTION = 120;
         /// Between brokers: what the sender reports about itself beside `PEER_STATUS`.
         PEER_FACTS = 121;
-        /// Between brokers, from feature level 5 on: asks the metadata leader for an index that
+        /// Between brokers: asks the metadata leader for an index that
         /// covers every committed entry. The request has no body, and the reply is one `u64`.
         PEER_READ_INDEX = 122;
-        /// Between brokers, from feature level 5 on: asks whether a new replica was read back
+        /// Between brokers: asks whether a new replica was read back
         /// without damage.
         PEER_CHECK_COPY = 123;
-        /// Between brokers, from feature level 7 on: how far the start of the sender is.
+        /// Between brokers: how far the start of the sender is.
         PEER_START = 126;
     }
 }

@@ -17,9 +17,9 @@ pub use heartbeat::{BrokerHeartbeat, BrokerHeartbeatReply, IdleHeartbeat};
 pub use hello::{LaneOpen, PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE};
 pub use request::{
     ExpiringRecords, FollowerState, LedPartition, LedRange, PeerAlarms, PeerBootstrap, PeerClock,
-    PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerExpired, PeerExpiredReply,
-    PeerFacts, PeerFigures, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges,
-    PeerRangesReply, PeerRetention, PeerStart, PeerStatus, PeerTransfer,
+    PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerExpired, PeerFacts,
+    PeerFigures, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges, PeerRangesReply,
+    PeerRetention, PeerStart, PeerStatus, PeerTransfer,
 };
 pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, SnapshotChunk,

@@ -166,13 +166,6 @@ pub struct PeerExpired {
 }
 
 /// The reply to [`PeerExpired`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerExpiredReply {
-    /// Bytes of one replica, in all partitions that the receiver leads.
-    pub bytes: u64,
-}
-
-/// The reply to [`PeerExpired`] in the request `PEER_RETENTION`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRetention {
     /// The partitions that the receiver leads and could examine.
@@ -302,7 +295,6 @@ bodies! {
     PeerClockReply,
     PeerTransfer,
     PeerExpired,
-    PeerExpiredReply,
     PeerRetention,
     PeerRanges,
     PeerRangesReply,

@@ -591,7 +591,6 @@ structs! {
     Unassign { assignment code }
     Settle { request assignment from settled failed returned release }
     FailedRecord { offset attempts aside delay_ms reason }
-    Capacity { records }
     Claim { assignment from held }
     Lend { assignment from lent failed }
     Settled { request code }
@@ -606,8 +605,6 @@ structs! {
     GroupChanged { changed positions redriven }
     SetGroup { name settings create }
     GroupSet { changed settings }
-    ListAside { name topic }
-    AsideList { records total }
     SurveyGroup { name topic after for_change }
     GroupSurvey { topics more }
     TopicSurvey { name partitions led consumed predates_group }
@@ -699,7 +696,6 @@ structs! {
     PeerClockReply { received_us replied_us }
     PeerTransfer { group to }
     PeerExpired { topic retention_bytes retention_time_ms }
-    PeerExpiredReply { bytes }
     PeerRanges { groups }
     PeerRangesReply { ranges }
     LedRange { group log_start high_watermark bytes }
@@ -799,7 +795,6 @@ wire_types! {
         Unassign: "unassign",
         Settle: "settle",
         Settled: "settled",
-        Capacity: "capacity",
         Claim: "claim",
         Lend: "lend",
         LoansAnswered: "loans_answered",
@@ -957,8 +952,6 @@ wire_types! {
         GroupChanged: "group_changed",
         SetGroup: "set_group",
         GroupSet: "group_set",
-        ListAside: "list_aside",
-        AsideList: "aside_list",
         SurveyGroup: "survey_group",
         ForCaller: "for_caller",
         GroupSurvey: "group_survey",
@@ -1005,7 +998,6 @@ wire_types! {
         PeerClockReply: "peer_clock_reply",
         PeerTransfer: "peer_transfer",
         PeerExpired: "peer_expired",
-        PeerExpiredReply: "peer_expired_reply",
         PeerRetention: "peer_retention",
         PeerRanges: "peer_ranges",
         PeerRangesReply: "peer_ranges_reply",

@@ -15,10 +15,6 @@ use crate::runtime::any_executor::on_any_executor;
 /// The maximum number of changes in one request.
 const CHANGES_MAX: usize = 16;
 
-/// Replaces the estimate of an earlier broker, which leaves out the newest segment of each
-/// partition.
-const UNCOUNTED: &str = "deletes an unknown number of records, if the new retention is lower: a broker runs a version before 0.4";
-
 /// The result of changing a topic.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -163,10 +159,6 @@ impl AlterTopic {
             "retention_time_ms" => altered.settings.retention_time_ms > 0,
             _ => false,
         });
-        if altered.changed && sets_limit && !self.admin.handle.core.pool.all_count_retention() {
-            effects.retain(|effect| !effect.starts_with("deletes "));
-            effects.insert(0, UNCOUNTED.to_owned());
-        }
         if altered.changed && sets_limit && self.dry_run {
             let counting = self
                 .admin

@@ -9,7 +9,7 @@ use quorate_protocol as wire;
 use quorate_protocol::internal::millis;
 use quorate_protocol::{Bounded, BrokerId, ChangeBalancing, PartitionId, ShowBalance, Text, rpc};
 
-use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, malformed};
+use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::error::{Error, Result};
 use crate::runtime::any_executor::on_any_executor;
 
@@ -79,7 +79,7 @@ pub struct BrokerBalance {
     pub lost: bool,
     /// Whether it is cordoned.
     pub cordoned: bool,
-    /// Whether it is being removed. Brokers before 0.4 do not tell.
+    /// Whether it is being removed.
     pub leaving: bool,
     /// How many replicas it has.
     pub replicas: u32,
@@ -189,7 +189,7 @@ impl Admin {
 
     async fn show_balance(&self, request: ShowBalance) -> Result<BalanceReport> {
         let asked = self.ask_with_fields(rpc::SHOW_BALANCE, &request);
-        let (report, fields) = asked.await.map_err(if_too_old)?;
+        let (report, fields) = asked.await?;
         let notes: wire::StatusNotes = fields.get().map_err(malformed)?.unwrap_or_default();
         let mut report = BalanceReport::from(&report);
         for broker in &mut report.brokers {
@@ -291,12 +291,8 @@ impl SetBalancing {
             Repeat::Allowed,
             &lost_answer,
         );
-        Ok(BalanceSettings::from(&changing.await.map_err(if_too_old)?))
+        Ok(BalanceSettings::from(&changing.await?))
     }
-}
-
-fn if_too_old(error: Error) -> Error {
-    if_unknown(error, "balancer")
 }
 
 impl IntoFuture for SetBalancing {

@@ -9,7 +9,7 @@ use quorate_protocol::{
     BrokerId, ClientList, ClientMeanWaits, LISTED_CLIENTS_MAX, ListClients, ListedClient, Text, rpc,
 };
 
-use crate::admin::{Admin, if_unknown_before, malformed};
+use crate::admin::{Admin, malformed};
 use crate::error::{Error, Result};
 
 /// Which connections to list.
@@ -80,7 +80,7 @@ impl Admin {
 
         let mut report = ClientReport::default();
         for (broker, answer) in ids.into_iter().zip(answers) {
-            match answer.map_err(|error| if_unknown_before("0.8", error, "list of clients")) {
+            match answer {
                 Ok((list, fields)) => report.add(broker, list, fields.get().map_err(malformed)?),
                 Err(error) => report.unanswered.push((broker, error)),
             }

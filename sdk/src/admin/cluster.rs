@@ -4,17 +4,16 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::ZONES_LEVEL;
 use quorate_protocol::{
     Bounded, BrokerId, BrokerState as StateCode, BrokerStatus as BrokerBody,
-    ClusterChange as ChangeBody, ClusterChangeKind, ClusterChanged as ChangedBody,
-    ClusterHealth as HealthCode, ClusterStatus as StatusBody, ClusterStatusRequest, ErrorCode,
-    ListZones, LogIndex, Offset, PartitionCursor, PartitionHealth as PartitionBody, PartitionId,
-    StartingBrokers, StatusNotes, TaggedFields, Term, Text, ZoneList, rpc,
+    ClusterChange as ChangeBody, ClusterChangeKind, ClusterHealth as HealthCode,
+    ClusterStatus as StatusBody, ClusterStatusRequest, ListZones, LogIndex, Offset,
+    PartitionCursor, PartitionHealth as PartitionBody, PartitionId, StartingBrokers, StatusNotes,
+    TaggedFields, Term, Text, ZoneList, rpc,
 };
 
 use crate::admin::zones::ZoneStatus;
-use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, if_unknown_before, malformed, valid};
+use crate::admin::{Admin, LostAnswer, Repeat, malformed, valid};
 use crate::error::{Error, Result};
 use crate::runtime::any_executor::on_any_executor;
 
@@ -38,7 +37,7 @@ pub struct ClusterStatus {
     pub alarms: Vec<Alarm>,
     /// The zones by name; empty if no broker has one.
     pub zones: Vec<ZoneStatus>,
-    /// Whether the balancer is paused. Brokers before 0.4 do not tell.
+    /// Whether the balancer is paused.
     pub balancer_paused: bool,
 }
 
@@ -50,16 +49,14 @@ impl ClusterStatus {
         (!self.zones.is_empty()).then(|| self.zones.iter().all(ZoneStatus::loss_is_survived))
     }
 
-    /// Converts the answer of a broker. `ask` gets the zones, if its feature level has them.
+    /// Converts the answer of a broker. `ask` gets the zones.
     pub(super) async fn with_zones(
         status: &StatusBody,
         fields: &TaggedFields,
         ask: impl Future<Output = Result<ZoneList>>,
     ) -> Result<Self> {
         let mut status = Self::from(status);
-        if status.feature_level >= ZONES_LEVEL {
-            status.zones = ZoneStatus::all_of(&ask.await?);
-        }
+        status.zones = ZoneStatus::all_of(&ask.await?);
 
         let notes: StatusNotes = fields.get().map_err(malformed)?.unwrap_or_default();
         let starting: StartingBrokers = fields.get().map_err(malformed)?.unwrap_or_default();
@@ -121,9 +118,9 @@ pub struct BrokerStatus {
     pub zone: Option<String>,
     /// The state.
     pub state: BrokerState,
-    /// Whether it is being removed. Brokers before 0.4 do not tell.
+    /// Whether it is being removed.
     pub leaving: bool,
-    /// Whether it is cordoned, and gets no new replicas. Brokers before 0.4 do not tell.
+    /// Whether it is cordoned, and gets no new replicas.
     pub cordoned: bool,
     /// The address for clients.
     pub client_address: String,
@@ -356,8 +353,7 @@ impl Admin {
     }
 
     /// Makes a broker check that it could start again, as `quorate serve --check` does on its
-    /// machine. Returns `true` if it could, and `false` if that broker, or the one that this client
-    /// has asked, is of a version that cannot check.
+    /// machine. Returns `true` if it could, and an error if not.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -366,11 +362,7 @@ impl Admin {
     /// authorized.
     pub async fn check_broker_start(&self, broker: BrokerId) -> Result<bool> {
         let check = ChangeCluster::of_broker(self, ClusterChangeKind::CHECK_START, broker);
-        match check.dry_run().await {
-            Ok(checked) => Ok(checked.changed),
-            Err(error) if error.code() == ErrorCode::INVALID_ARGUMENT => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(check.dry_run().await?.changed)
     }
 
     /// Makes a broker reload its configuration and certificates. The answer names the settings that
@@ -480,20 +472,11 @@ impl ChangeCluster {
         let op = rpc::CLUSTER_CHANGE;
         let admin = &self.admin;
         let changed = if self.body.dry_run {
-            admin.ask(op, &self.body).await
+            admin.ask(op, &self.body).await?
         } else {
             let lost_answer = lost_answer(&self.body);
-            admin.change(op, &self.body, repeat, &lost_answer).await
+            admin.change(op, &self.body, repeat, &lost_answer).await?
         };
-        let changed: ChangedBody = changed.map_err(|error| match self.body.kind {
-            ClusterChangeKind::CANCEL_REMOVAL => {
-                if_unknown_before("0.4", error, "way to cancel a removal")
-            }
-            ClusterChangeKind::FENCE | ClusterChangeKind::LIFT_FENCE => {
-                if_unknown_before("0.4", error, "fence")
-            }
-            _ => if_unknown(error, "cordons, pins or cancelled moves"),
-        })?;
         Ok(ClusterChanged {
             changed: changed.changed,
             detail: changed.detail.into_string(),

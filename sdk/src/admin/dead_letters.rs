@@ -71,7 +71,7 @@ impl Admin {
 ///
 /// Each dead letter of the group that is in its dead-letter topic at the start, and was not moved
 /// before, is published to its original topic and partition. The copy has the result ids of the
-/// original, and other groups skip it. Subscribers, members before version 0.7, and all groups of a
+/// original, and other groups skip it. Subscribers, and all groups of a
 /// compacted topic do get it. The dead letters stay where they are; the compacted topic
 /// `quorate.redrives.DEAD_LETTER_TOPIC`, which is created at first use, stores how far they were
 /// moved.

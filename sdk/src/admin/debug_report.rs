@@ -2,8 +2,8 @@
 
 use quorate_protocol::{BrokerId, ClusterStatusRequest, DebugPart, GetDebugReport, ListZones, rpc};
 
+use crate::admin::Admin;
 use crate::admin::cluster::ClusterStatus;
-use crate::admin::{Admin, if_unknown};
 use crate::error::Result;
 
 /// A part of what a broker reports about itself.
@@ -23,14 +23,13 @@ impl Admin {
     /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// The broker does not answer within `client.request_timeout_ms` or runs a version before 0.3,
-    /// or this client is not an administrator.
+    /// The broker does not answer within `client.request_timeout_ms`, or this
+    /// client is not an administrator.
     pub async fn debug_report(&self, broker: BrokerId, part: DebugPart) -> Result<DebugReport> {
         let limit = self.handle.core.options.client.request_timeout;
-        let asked = self
+        let report = self
             .ask_broker_within(limit, broker, rpc::DEBUG_REPORT, &GetDebugReport { part })
-            .await;
-        let report = asked.map_err(|error| if_unknown(error, "debug reports"))?;
+            .await?;
         Ok(DebugReport {
             text: report.text.into_string(),
             left_out: report.left_out,

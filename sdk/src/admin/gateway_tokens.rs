@@ -9,7 +9,7 @@ use quorate_protocol::{
     WithdrawGatewayToken, rpc,
 };
 
-use crate::admin::{Admin, LostAnswer, Repeat, if_unknown};
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::error::{Error, Result};
 use crate::runtime::clock::time_of;
 
@@ -112,8 +112,7 @@ impl Admin {
                 Repeat::Forbidden,
                 &lost_answer,
             )
-            .await
-            .map_err(if_too_old)?;
+            .await?;
 
         let request = FindGateway {
             epoch: created.epoch,
@@ -144,10 +143,7 @@ impl Admin {
     pub async fn gateway_tokens(&self, principal: &str) -> Result<Vec<GatewayTokenSummary>> {
         let principal = text("the principal of a token", principal)?;
         let request = ListGatewayTokens { principal };
-        let list = self
-            .ask(rpc::LIST_GATEWAY_TOKENS, &request)
-            .await
-            .map_err(if_too_old)?;
+        let list = self.ask(rpc::LIST_GATEWAY_TOKENS, &request).await?;
         Ok(list.tokens.iter().map(GatewayTokenSummary::from).collect())
     }
 
@@ -170,9 +166,7 @@ impl Admin {
             Repeat::Forbidden,
             &lost_answer,
         );
-        Ok(GatewayTokenSummary::from(
-            &withdrawn.await.map_err(if_too_old)?,
-        ))
+        Ok(GatewayTokenSummary::from(&withdrawn.await?))
     }
 }
 
@@ -180,10 +174,6 @@ impl Admin {
 fn text<const N: usize>(what: &str, value: &str) -> Result<Text<N>> {
     Text::try_from(value.to_owned())
         .map_err(|_| Error::invalid(format!("{what} has at most {N} characters")))
-}
-
-fn if_too_old(error: Error) -> Error {
-    if_unknown(error, "stored gateway tokens")
 }
 
 fn lost_answer(done: &str) -> LostAnswer {

@@ -7,14 +7,10 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{
-    ChangeGroup, ErrorCode, GroupChangeKind, MoveCounts, MoveGroup, Offset, Outcome, PartitionId,
-    Text, rpc,
-};
+use quorate_protocol::{ErrorCode, MoveCounts, MoveGroup, Offset, Outcome, PartitionId, Text, rpc};
 
 use crate::admin::Admin;
 use crate::admin::group_changes::partly;
-use crate::admin::groups::earlier_version;
 use crate::admin::parked::leader;
 use crate::admin::survey::Survey;
 use crate::connection::Link;
@@ -35,7 +31,7 @@ pub struct MovedPosition {
     pub from: Offset,
     /// The first record that is not settled now.
     pub to: Offset,
-    /// What becomes of the records; `None` if the partition's leader is older than version 0.6.
+    /// What becomes of the records. Always `Some`.
     pub counts: Option<ResetCounts>,
 }
 
@@ -58,13 +54,13 @@ pub struct ResetCounts {
 }
 
 impl MovedPosition {
-    fn new(at: quorate_protocol::MovedPosition, counts: Option<MoveCounts>) -> Self {
+    fn new(at: quorate_protocol::MovedPosition, counts: MoveCounts) -> Self {
         Self {
             topic: at.topic.into_string(),
             partition: at.partition,
             from: at.from,
             to: at.to,
-            counts: counts.map(|counts| ResetCounts {
+            counts: Some(ResetCounts {
                 repeated: counts.repeated,
                 skipped: counts.skipped,
                 forgotten_parked: counts.forgotten_parked,
@@ -129,7 +125,7 @@ impl ResetGroup {
         self
     }
 
-    /// Only this partition of [`Self::topic`]. Its leader must have version 0.6 or later.
+    /// Only this partition of [`Self::topic`].
     pub fn partition(mut self, partition: u32) -> Self {
         self.partition = Some(PartitionId::new(partition));
         self
@@ -216,19 +212,12 @@ impl ResetGroup {
         }
     }
 
-    /// The brokers to ask, unless one of them could only reset whole topics instead.
+    /// The brokers to ask.
     fn brokers<'a>(&self, survey: &'a Survey) -> Result<&'a [Arc<Link>]> {
-        let links = match self.partition {
+        Ok(match self.partition {
             Some(partition) => std::slice::from_ref(leader(survey, &self.topic, partition)?),
             None => survey.links.as_slice(),
-        };
-        match links.iter().find(|link| !link.knows_jobs) {
-            Some(link) if self.is_replay => Err(earlier_version(link, "cannot replay a group")),
-            Some(link) if self.partition.is_some() => {
-                Err(earlier_version(link, "cannot reset one partition"))
-            }
-            _ => Ok(links),
-        }
+        })
     }
 
     async fn move_at_all(
@@ -244,31 +233,16 @@ impl ResetGroup {
     }
 
     async fn move_at(&self, link: &Link, request: &MoveGroup) -> Result<Vec<MovedPosition>> {
-        let admin = &self.admin;
-        if link.knows_jobs {
-            let op = if self.is_replay {
-                rpc::REPLAY_GROUP
-            } else {
-                rpc::RESET_GROUP
-            };
-            let moved = admin.change_at(link.broker, op, request).await?;
-            let positions = moved.positions.into_iter();
-            return Ok(positions
-                .map(|(at, counts)| MovedPosition::new(at, Some(counts)))
-                .collect());
-        }
-        let request = ChangeGroup {
-            kind: GroupChangeKind::RESET,
-            name: request.name.clone(),
-            topic: request.topic.clone(),
-            start: request.start,
-            dry_run: request.dry_run,
+        let op = if self.is_replay {
+            rpc::REPLAY_GROUP
+        } else {
+            rpc::RESET_GROUP
         };
-        let changed = admin
-            .change_at(link.broker, rpc::CHANGE_GROUP, &request)
-            .await?;
-        let positions = changed.positions.into_iter();
-        Ok(positions.map(|at| MovedPosition::new(at, None)).collect())
+        let moved = self.admin.change_at(link.broker, op, request).await?;
+        let positions = moved.positions.into_iter();
+        Ok(positions
+            .map(|(at, counts)| MovedPosition::new(at, counts))
+            .collect())
     }
 }
 

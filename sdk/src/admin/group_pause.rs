@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_protocol::internal::millis;
-use quorate_protocol::{Body, ErrorCode, MetadataEpoch, PauseGroup, ResumeGroup, Rpc, rpc};
+use quorate_protocol::{Body, MetadataEpoch, PauseGroup, ResumeGroup, Rpc, rpc};
 
-use crate::admin::revocations::is_unknown_request;
 use crate::admin::{Admin, LostAnswer, Repeat};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::group::group_name;
 
 impl Admin {
@@ -54,17 +53,9 @@ impl Admin {
             maybe_done: format!("the pause of the group {name} may have been changed"),
             check_with: format!("quorate group describe {name}"),
         };
-        let stored = match self
+        let stored = self
             .change(op, request, Repeat::Allowed, &lost_answer)
-            .await
-        {
-            Err(error) if is_unknown_request(&error) => {
-                let message = "a broker before version 0.7 cannot pause a group";
-                return Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
-                    .with_help("upgrade the brokers, and run `quorate cluster finalize`"));
-            }
-            stored => stored?,
-        };
+            .await?;
 
         let mut asking = Vec::new();
         for broker in self.handle.core.pool.brokers() {

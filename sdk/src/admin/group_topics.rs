@@ -6,29 +6,14 @@ use futures_util::future::join_all;
 use quorate_protocol::{AddGroupTopic, rpc};
 
 use crate::admin::Admin;
-use crate::admin::groups::earlier_version;
 use crate::error::Result;
 use crate::group::group_name;
 
 impl Admin {
-    /// Checks that the connected brokers can add topics to a group. Listing the groups connects to
-    /// all that are up. Does not wait.
-    ///
-    /// # Errors
-    /// One of them is older than version 0.7.
-    #[doc(hidden)]
-    pub fn check_group_topics(&self) -> Result<()> {
-        match self.handle.core.pool.link_without_deliveries() {
-            Some(link) => Err(earlier_version(&link, "cannot add a topic to a group")),
-            None => Ok(()),
-        }
-    }
-
     /// Returns whether a position was missing. After an error, some may have been added.
     pub(super) async fn add_group_topic(&self, name: &str, topic: &str) -> Result<bool> {
         let scope = self.survey_of(group_name(name)?, Some(topic), true).await?;
         let survey = self.survey(&scope).await?;
-        self.check_group_topics()?;
         // With a position in only some partitions, the group would look complete in a list.
         if let Some(missing) = survey.missing() {
             return Err(missing);

@@ -9,10 +9,10 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
 use quorate_protocol::{
-    Body, Bounded, ChangeGroup, DescribeGroup, ErrorCode, Generation, GroupChangeKind,
-    GroupChanged, GroupMembers, GroupStatus, GroupStatuses, GroupSummary as SummaryBody, GroupUses,
-    GroupWork, ListGroupMembers, ListGroups, MemberId, MemberProcess, Offset, PartitionCursor,
-    PartitionId, Rpc, StartPosition, TaggedFields, Text, matches_pattern, rpc,
+    Body, ChangeGroup, DescribeGroup, Generation, GroupChangeKind, GroupChanged, GroupStatus,
+    GroupStatuses, GroupSummary as SummaryBody, GroupUses, GroupWork, ListGroupMembers, ListGroups,
+    MemberId, MemberProcess, Offset, PartitionCursor, PartitionId, Rpc, StartPosition,
+    TaggedFields, Text, matches_pattern, rpc,
 };
 
 use crate::admin::group_settings::by_name;
@@ -20,12 +20,10 @@ use crate::admin::group_status::{DeadLetterSummary, GroupPause};
 use crate::admin::survey::{Partial, Survey};
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::connection::Link;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::group::group_name;
 use crate::runtime::clock::time_of;
 
-/// Groups or members in a full answer of a broker of version 0.2.
-const PAGE: usize = 1_024;
 /// The topics of a group that a list of groups has space for.
 const TOPICS_LISTED_MAX: usize = 64;
 
@@ -42,14 +40,13 @@ pub struct GroupSummary {
     /// How many records of these topics it has not settled.
     pub lag: u64,
     /// When it last had a member, or a receipt was answered. After a restart of all brokers it may
-    /// be up to an hour early. `None` if no broker knows of a use: below feature level 5, brokers
-    /// forget the time when they stop.
+    /// be up to an hour early. `None` if no broker knows of a use.
     pub last_used: Option<SystemTime>,
-    /// How many records it has parked. `None` if a broker is before 0.7.
+    /// How many records it has parked. `None` if a reply had no room for that.
     pub parked: Option<u64>,
     /// `None` unless the group is paused.
     pub paused: Option<GroupPause>,
-    /// `None` if the group has no dead-letter topic, or the brokers are before 0.7.
+    /// `None` if the group has no dead-letter topic.
     pub dead_letters: Option<DeadLetterSummary>,
 }
 
@@ -71,7 +68,7 @@ pub struct GroupDescription {
     pub unknown_topics: Vec<String>,
     /// `None` unless the group is paused.
     pub paused: Option<GroupPause>,
-    /// `None` if the group has no dead-letter topic, or the brokers are before 0.7.
+    /// `None` if the group has no dead-letter topic.
     pub dead_letters: Option<DeadLetterSummary>,
 }
 
@@ -87,11 +84,11 @@ pub struct GroupMember {
     pub topics: Vec<String>,
     /// Whether it is connected. A member that is not keeps its partitions until its session ends.
     pub connected: bool,
-    /// Its `group.member`. `None` if it has none, or its client or the brokers are before 0.6.
+    /// Its `group.member`. `None` if it has none.
     pub name: Option<String>,
-    /// Its `client.client_id`. `None` if it has none, or the brokers are before 0.6.
+    /// Its `client.client_id`. `None` if it has none.
     pub client_id: Option<String>,
-    /// The IP address and port from which it has joined. `None` if the brokers are before 0.6.
+    /// The IP address and port from which it has joined. `None` if that is unknown.
     pub address: Option<String>,
 }
 
@@ -117,8 +114,7 @@ pub struct GroupPartition {
     pub generation: Generation,
     /// How many records were parked and are still in the topic.
     pub aside: u64,
-    /// What the lag consists of. `None` unless the group is a work queue, and from brokers of
-    /// version 0.2.
+    /// What the lag consists of. `None` unless the group is a work queue.
     pub jobs: Option<JobCounts>,
 }
 
@@ -226,16 +222,13 @@ impl Admin {
             let request = ListGroups {
                 name: name.unwrap_or_default(),
             };
-            let ((page, fields), full) = if link.knows_failing_jobs {
-                let op = rpc::LIST_GROUP_PAGE;
-                let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
-                (asking.await?, 1)
-            } else {
-                let page = self.ask_link(link, rpc::LIST_GROUPS, &request).await?;
-                ((page, TaggedFields::default()), PAGE)
-            };
+            let op = rpc::LIST_GROUP_PAGE;
+            let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
+            let (page, fields) = asking.await?;
+            if page.groups.is_empty() {
+                return Ok(groups);
+            }
 
-            let is_last = page.groups.len() < full;
             let uses: GroupUses = fields.get().map_err(malformed)?.unwrap_or_default();
             let mut times = uses.last_us.into_iter();
             let mut statuses = statuses(&fields)?.into_iter();
@@ -244,9 +237,6 @@ impl Admin {
                 used_us: times.next().flatten(),
                 status: statuses.next(),
             }));
-            if is_last {
-                return Ok(groups);
-            }
         }
     }
 
@@ -272,30 +262,22 @@ impl Admin {
     pub async fn partial_group(&self, name: &str) -> Result<Partial<GroupDescription>> {
         let request = self.survey_of(group_name(name)?, None, false).await?;
         let describe = |survey| self.describe_group(survey, &request.name);
-        let Partial { found, missing } = self.read_surveyed(&request, describe).await?;
-        Ok(Partial {
-            found: found.found,
-            missing: missing.or(found.missing),
-        })
+        self.read_surveyed(&request, describe).await
     }
 
     async fn describe_group(
         &self,
         survey: Arc<Survey>,
         name: &Text<128>,
-    ) -> Result<Partial<GroupDescription>> {
+    ) -> Result<GroupDescription> {
         let mut asking = Vec::new();
         for link in &survey.links {
             asking.push(self.group_at(link, name));
         }
 
         let mut found = GroupDescription::empty(name);
-        let mut missing = None;
         let mut members = BTreeMap::new();
-        for (link, part) in survey.links.iter().zip(try_join_all(asking).await?) {
-            if !link.knows_failing_jobs && part.members.len() == PAGE {
-                missing = Some(earlier_version(link, "lists only 1,024 members of a group"));
-            }
+        for part in try_join_all(asking).await? {
             found.created = part.created;
             found.settings = part.settings;
             found.paused = found.paused.or(part.paused);
@@ -325,7 +307,7 @@ impl Admin {
         found.partitions.sort_by_key(place);
         // A partition may have got another leader between two answers.
         found.partitions.dedup_by_key(|at| place(at));
-        Ok(Partial { found, missing })
+        Ok(found)
     }
 
     /// A group, as far as one broker knows it.
@@ -336,26 +318,17 @@ impl Admin {
             after: None,
         };
         loop {
-            let GroupWork { group, work } = if link.knows_failing_jobs {
-                let limit = self.handle.core.options.client.request_timeout;
-                let op = rpc::DESCRIBE_GROUP_WORK;
-                let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
-                let (page, fields) = Box::pin(asking).await?;
-                if let Some(status) = statuses(&fields)?.first() {
-                    found.paused = GroupPause::of(status);
-                    found.dead_letters = DeadLetterSummary::of(status);
-                }
-                page
-            } else {
-                GroupWork {
-                    group: self.ask_link(link, rpc::DESCRIBE_GROUP, &request).await?,
-                    work: Bounded::empty(),
-                }
-            };
+            let limit = self.handle.core.options.client.request_timeout;
+            let op = rpc::DESCRIBE_GROUP_WORK;
+            let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
+            let (GroupWork { group, work }, fields) = Box::pin(asking).await?;
+            if let Some(status) = statuses(&fields)?.first() {
+                found.paused = GroupPause::of(status);
+                found.dead_letters = DeadLetterSummary::of(status);
+            }
 
             found.created = time_of(group.created_us);
             found.settings = by_name(&group.settings);
-            found.members = group.members.iter().map(member).collect();
             for (number, at) in group.partitions.iter().enumerate() {
                 let work = work.get(number).and_then(Option::as_ref);
                 let jobs = work.map(|work| JobCounts {
@@ -377,29 +350,19 @@ impl Admin {
             request.after = Some(PartitionCursor { topic, partition });
         }
 
-        let mut more = link.knows_failing_jobs;
-        while more {
+        loop {
             let request = ListGroupMembers {
                 name: request.name.clone(),
                 after: found.members.last().map(|last| last.id),
             };
-            if link.knows_jobs {
-                let page = self
-                    .ask_link(link, rpc::LIST_MEMBER_PROCESSES, &request)
-                    .await?;
-                found
-                    .members
-                    .extend(page.members.iter().map(member_with_process));
-                more = page.more && !page.members.is_empty();
-                continue;
-            }
-            let page: GroupMembers = self
-                .ask_link(link, rpc::LIST_GROUP_MEMBERS, &request)
+            let page = self
+                .ask_link(link, rpc::LIST_MEMBER_PROCESSES, &request)
                 .await?;
             found.members.extend(page.members.iter().map(member));
-            more = page.more && !page.members.is_empty();
+            if !page.more || page.members.is_empty() {
+                return Ok(found);
+            }
         }
-        Ok(found)
     }
 
     /// Deletes a consumer group with its positions. Its members stop with an error.
@@ -491,41 +454,21 @@ impl Admin {
     }
 }
 
-/// Empty if the broker is before version 0.7.
+/// Empty if they did not fit the reply.
 fn statuses(fields: &TaggedFields) -> Result<Vec<GroupStatus>> {
     let statuses: GroupStatuses = fields.get().map_err(malformed)?.unwrap_or_default();
     Ok(statuses.groups.into_vec())
 }
 
-/// The error for what a broker of an earlier version cannot do.
-pub(super) fn earlier_version(link: &Link, limit: &str) -> Error {
-    let message = format!(
-        "{} is a broker of an earlier version, which {limit}",
-        link.address
-    );
-    Error::new(ErrorCode::UNSUPPORTED_VERSION, message).with_help("upgrade the brokers")
-}
-
-fn member(member: &quorate_protocol::GroupMember) -> GroupMember {
+fn member((member, process): &(quorate_protocol::GroupMember, MemberProcess)) -> GroupMember {
     GroupMember {
         id: member.id,
         client: member.client.to_string(),
         topics: member.topics.iter().map(Text::to_string).collect(),
         connected: member.connected,
-        name: None,
-        client_id: None,
-        address: None,
-    }
-}
-
-fn member_with_process(
-    (listed, process): &(quorate_protocol::GroupMember, MemberProcess),
-) -> GroupMember {
-    GroupMember {
         name: non_empty(&process.name),
         client_id: non_empty(&process.client_id),
         address: non_empty(&process.address),
-        ..member(listed)
     }
 }
 

@@ -10,16 +10,14 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
-    Blob, Bounded, ChangeJob, ErrorCode, GroupStatus, JobChanged, JobDetails, JobList, JobPlace,
-    JobRetries, JobRetry, JobState as StateCode, ListJobs, ListedJob, MemberId, PartitionId, Rpc,
-    TaggedFields, Text, rpc,
+    Blob, Bounded, ChangeJob, ErrorCode, JobChanged, JobDetails, JobList, JobPlace, JobRetries,
+    JobRetry, JobState as StateCode, ListJobs, ListedJob, MemberId, Rpc, Text, rpc,
 };
 
 use crate::admin::group_changes::partly;
 use crate::admin::group_status::{DeadLetterSummary, GroupPause};
-use crate::admin::groups::{earlier_version, non_empty};
+use crate::admin::groups::non_empty;
 use crate::admin::parked::{RecordAddress, leader};
-use crate::admin::revocations::is_unknown_request;
 use crate::admin::survey::{Partial, Survey};
 use crate::admin::{Admin, malformed};
 use crate::connection::Link;
@@ -166,7 +164,7 @@ pub struct JobPage {
     pub has_unread: bool,
     /// `None` unless the group is paused.
     pub paused: Option<GroupPause>,
-    /// `None` if the group has no dead-letter topic, or the brokers are before 0.7.
+    /// `None` if the group has no dead-letter topic.
     pub dead_letters: Option<DeadLetterSummary>,
 }
 
@@ -280,19 +278,9 @@ impl Admin {
     }
 
     async fn job_page(&self, survey: Arc<Survey>, request: &ListJobs) -> Result<Partial<JobPage>> {
-        let mut asking = Vec::new();
-        let mut missing = None;
-        for link in &survey.links {
-            if link.knows_jobs {
-                asking.push(self.jobs_at(link, request));
-            } else if leads_any(&survey, link) {
-                missing = Some(earlier_version(
-                    link,
-                    "cannot list the jobs of its partitions",
-                ));
-            }
-        }
+        let asking = Vec::from_iter(survey.links.iter().map(|link| self.jobs_at(link, request)));
 
+        let mut missing = None;
         let mut jobs = BTreeMap::new();
         let mut more = false;
         let mut has_unread = false;
@@ -351,7 +339,7 @@ impl Admin {
         Ok(Partial { found, missing })
     }
 
-    /// The page of one broker. One of version 0.6 has no details, and one before 0.9 no retries.
+    /// The page of one broker.
     async fn jobs_at(
         &self,
         link: &Link,
@@ -359,21 +347,8 @@ impl Admin {
     ) -> Result<(JobDetails, Vec<JobRetry>)> {
         let limit = self.handle.core.options.client.request_timeout;
         let op = rpc::LIST_JOB_DETAILS;
-        let (details, fields) = match self
-            .ask_broker_with_fields(limit, link.broker, op, request)
-            .await
-        {
-            Err(error) if is_unknown_request(&error) => {
-                let details = JobDetails {
-                    list: self.ask_link(link, rpc::LIST_JOBS, request).await?,
-                    started_us: Bounded::empty(),
-                    unread: None,
-                    status: GroupStatus::default(),
-                };
-                (details, TaggedFields::default())
-            }
-            answer => answer?,
-        };
+        let asking = self.ask_broker_with_fields(limit, link.broker, op, request);
+        let (details, fields) = asking.await?;
 
         let retries: Option<JobRetries> = fields.get().map_err(malformed)?;
         Ok((
@@ -451,9 +426,6 @@ impl Admin {
         let mut parking = Vec::new();
         for record in records {
             let link = leader(&survey, &record.topic, record.partition)?;
-            if !link.knows_member_state {
-                return Err(earlier_version(link, "cannot park a record on request"));
-            }
             let request = ChangeJob {
                 name: scope.name.clone(),
                 at: record.cursor(),
@@ -484,12 +456,6 @@ impl Admin {
             .await?;
         let survey = self.survey(&scope).await?;
         let link = leader(&survey, &record.topic, record.partition)?;
-        if !link.knows_jobs {
-            return Err(earlier_version(
-                link,
-                "cannot retry one record or mark it as done",
-            ));
-        }
         let request = ChangeJob {
             name: scope.name,
             at: record.cursor(),
@@ -504,14 +470,6 @@ impl Admin {
         })?;
         JobState::of(changed.was)
     }
-}
-
-/// Whether a broker leads a partition that the request concerns.
-fn leads_any(survey: &Survey, link: &Link) -> bool {
-    survey.concerned().any(|(_, topic)| {
-        let mut leaders = (0..topic.partitions).filter_map(|at| topic.leader(PartitionId::new(at)));
-        leaders.any(|(broker, _)| broker == link.broker)
-    })
 }
 
 fn job(listed: ListedJob, started_us: Option<u64>, retry: JobRetry, now_us: u64) -> Result<Job> {

@@ -24,7 +24,6 @@ mod groups;
 mod history;
 mod jobs;
 mod join;
-mod legacy_survey;
 mod parked;
 mod producer_names;
 mod quotas;
@@ -504,25 +503,6 @@ const fn answer_limit(op: OpSpec) -> Duration {
         OpEffect::Read => ANSWER_LIMIT,
         OpEffect::Write | OpEffect::Change => CHANGE_LIMIT,
     }
-}
-
-/// Says that a broker is too old for a feature of version 0.3, if it has refused the request as
-/// unknown.
-pub(crate) fn if_unknown(error: Error, feature: &str) -> Error {
-    if_unknown_before("0.3", error, feature)
-}
-
-/// Like [`if_unknown`], for a feature that brokers have from `version` on.
-fn if_unknown_before(version: &str, error: Error, feature: &str) -> Error {
-    let text = error.to_string();
-    let refusals = ["unknown request", "does not support cluster changes"];
-    if error.code() != ErrorCode::INVALID_ARGUMENT
-        || !refusals.iter().any(|refusal| text.contains(refusal))
-    {
-        return error;
-    }
-    let message = format!("the broker runs a version before {version}, which has no {feature}");
-    Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
 }
 
 pub(crate) fn valid(name: &str) -> Result<TopicName> {

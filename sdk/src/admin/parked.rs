@@ -7,13 +7,12 @@ use std::sync::Arc;
 
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
-    AsideList, Bounded, BrokerId, DropParked, ErrorCode, ListAside, ListParked, Offset, ParkedList,
-    PartitionCursor, PartitionId, Text, TopicName, rpc,
+    Bounded, BrokerId, DropParked, ErrorCode, ListParked, Offset, PartitionCursor, PartitionId,
+    Text, TopicName, rpc,
 };
 
 use crate::admin::Admin;
 use crate::admin::group_changes::partly;
-use crate::admin::groups::earlier_version;
 use crate::admin::survey::Survey;
 use crate::connection::Link;
 use crate::error::{Error, Result};
@@ -133,8 +132,7 @@ impl Admin {
     /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// As for [`Self::list_parked`]; `limit` is not between 1 and 1,024; or the records are beyond
-    /// the first 1,024 of a broker of version 0.2.
+    /// As for [`Self::list_parked`], or `limit` is not between 1 and 1,024.
     pub async fn list_parked_page(
         &self,
         name: &str,
@@ -169,7 +167,7 @@ impl Admin {
         let mut total = 0;
         let mut ends = Vec::new();
         for link in &survey.links {
-            let list = self.parked_at(link, request).await?;
+            let list = self.ask_link(link, rpc::LIST_PARKED, request).await?;
             total += list.total;
             records.extend(list.records.iter().map(|record| ParkedRecord {
                 topic: record.at.topic.to_string(),
@@ -194,38 +192,6 @@ impl Admin {
         Ok(ParkedRecords {
             next: records.last().filter(|_| more).map(ParkedRecord::address),
             records,
-            total,
-        })
-    }
-
-    async fn parked_at(&self, link: &Link, request: &ListParked) -> Result<ParkedList> {
-        if link.knows_failing_jobs {
-            return self.ask_link(link, rpc::LIST_PARKED, request).await;
-        }
-        let ListParked { name, topic, after } = request.clone();
-        let first = ListAside { name, topic };
-        let AsideList { records, total } = self.ask_link(link, rpc::LIST_ASIDE, &first).await?;
-        let more = total > records.len() as u64;
-        let after = after.map(|(at, offset)| (at.topic, at.partition, offset));
-        let mut records = records.into_vec();
-        records.retain(|(at, offset)| Some((at.topic.clone(), at.partition, *offset)) > after);
-        if more && records.is_empty() {
-            return Err(earlier_version(
-                link,
-                "lists only the first 1,024 parked records",
-            ));
-        }
-        let records = records
-            .into_iter()
-            .map(|(at, offset)| quorate_protocol::ParkedRecord {
-                at,
-                offset,
-                failure: None,
-            });
-        let records = Bounded::clipped(records);
-        Ok(ParkedList {
-            records,
-            more,
             total,
         })
     }
@@ -286,9 +252,6 @@ impl Admin {
             let survey = self.survey(&scope).await?;
             for (partition, offsets) in partitions {
                 let link = leader(&survey, topic, partition)?;
-                if !link.knows_failing_jobs {
-                    return Err(earlier_version(link, "cannot drop records"));
-                }
                 for offsets in Vec::from_iter(offsets).chunks(ParkedRecords::PAGE_MAX) {
                     let topic = scope.topic.clone();
                     let request = DropParked {

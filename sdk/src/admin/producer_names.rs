@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use quorate_protocol::{ListProducerNames, SelectProducerNames, Text, rpc};
 
-use crate::admin::{Admin, LostAnswer, Repeat, if_unknown_before};
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::error::{Error, Result};
 use crate::group::stored_member_name;
 use crate::runtime::clock::time_of;
@@ -52,7 +52,7 @@ impl Admin {
         let mut names = Vec::new();
         loop {
             let page = self.ask(rpc::LIST_PRODUCER_NAMES, &request).await;
-            let page = page.map_err(if_too_old)?;
+            let page = page?;
             let Some(last) = page.names.last() else {
                 // Brokers order the principals by a hash.
                 names.sort_by(|left: &ProducerName, right| left.principal.cmp(&right.principal));
@@ -91,12 +91,8 @@ impl Admin {
         };
         let op = rpc::DELETE_PRODUCER_NAMES;
         let deleting = self.change(op, &request, Repeat::Forbidden, &lost_answer);
-        deleting.await.map(drop).map_err(if_too_old)
+        deleting.await.map(drop)
     }
-}
-
-fn if_too_old(error: Error) -> Error {
-    if_unknown_before("0.5", error, "way to list or delete the names of producers")
 }
 
 /// Refuses a text that is empty or would be cut, because either could select other names.

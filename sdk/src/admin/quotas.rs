@@ -8,7 +8,6 @@ use quorate_protocol::{
     TopicQuotaList, rpc,
 };
 
-use crate::admin::revocations::is_unknown_request;
 use crate::admin::topic_quotas::TopicQuota;
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::error::{Error, Result};
@@ -157,7 +156,7 @@ impl Admin {
         })
     }
 
-    /// Checks the limits of the cluster, unless the broker is older than version 0.6.
+    /// Checks the limits of the cluster.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -165,10 +164,7 @@ impl Admin {
     /// A limit would be exceeded, this client may not add such things, or no broker answers.
     #[doc(hidden)]
     pub async fn check_growth(&self, added: &CheckGrowth) -> Result<()> {
-        match self.ask(rpc::CHECK_GROWTH, added).await {
-            Err(error) if is_unknown_request(&error) => Ok(()),
-            checked => checked.map(drop),
-        }
+        self.ask(rpc::CHECK_GROWTH, added).await.map(drop)
     }
 }
 

@@ -9,13 +9,12 @@ use quorate_protocol::{
 };
 
 use crate::admin::delete_records::DeletedRecords;
-use crate::admin::revocations::is_unknown_request;
 use crate::admin::{Admin, CHANGE_LIMIT};
 use crate::error::Result;
 
 impl Admin {
     /// How many delayed and parked jobs are among the records from a dry run of
-    /// [`Self::delete_records`], as sentences. Changes nothing. Brokers before 0.7 count none.
+    /// [`Self::delete_records`], as sentences. Changes nothing.
     ///
     /// If this future is dropped, the requests are cancelled.
     ///
@@ -91,7 +90,7 @@ impl Admin {
                     total.parked = total.parked.saturating_add(part.parked);
                     total.incomplete |= part.incomplete;
                 }
-                Err(error) => total.incomplete |= !is_unknown_request(&error),
+                Err(_) => total.incomplete = true,
             }
         }
         sentences(total)

@@ -5,8 +5,7 @@ use std::pin::Pin;
 use std::time::SystemTime;
 
 use quorate_protocol::{
-    ChangeRevocation, ErrorCode, JoinTokenInfo, ListRevocations, RevocationChanged, RevocationList,
-    RevocationText, Text, rpc,
+    ChangeRevocation, JoinTokenInfo, ListRevocations, RevocationList, RevocationText, Text, rpc,
 };
 
 use crate::admin::join::JoinTokenSummary;
@@ -40,8 +39,7 @@ pub struct RevocationReport {
     /// it.
     pub withdrawn: Vec<JoinTokenSummary>,
     /// The join tokens that still work, although the principal may have made them: those from
-    /// before feature level 3 have no author. `None`: the broker has version 0.2, which withdraws
-    /// no token.
+    /// before feature level 3 have no author. Always `Some`.
     pub left_open: Option<Vec<JoinTokenSummary>>,
 }
 
@@ -157,34 +155,17 @@ impl Revoke {
         };
         let admin = &self.admin;
         let once = Repeat::Forbidden;
-        let changed: Result<RevocationChanged> = admin
+        let changed = admin
             .change(rpc::REVOKE, &request, once, &lost_answer)
-            .await;
-        let tokens = |tokens: &[JoinTokenInfo]| tokens.iter().map(JoinTokenSummary::from).collect();
-        match changed {
-            Ok(changed) => Ok(RevocationReport {
-                revocation: Revocation::from(&changed.revocation),
-                withdrawn: tokens(&changed.withdrawn),
-                left_open: Some(tokens(&changed.left_open)),
-            }),
-            Err(error) if is_unknown_request(&error) => {
-                let op = rpc::CHANGE_REVOCATION;
-                let changed: RevocationText =
-                    admin.change(op, &request, once, &lost_answer).await?;
-                Ok(RevocationReport {
-                    revocation: Revocation::from(&changed),
-                    withdrawn: Vec::new(),
-                    left_open: None,
-                })
-            }
-            Err(error) => Err(error),
-        }
-    }
-}
+            .await?;
 
-/// Whether this is the answer of an older broker to an operation that it does not have.
-pub(super) fn is_unknown_request(error: &Error) -> bool {
-    error.code() == ErrorCode::INVALID_ARGUMENT && error.to_string().contains("unknown request")
+        let tokens = |tokens: &[JoinTokenInfo]| tokens.iter().map(JoinTokenSummary::from).collect();
+        Ok(RevocationReport {
+            revocation: Revocation::from(&changed.revocation),
+            withdrawn: tokens(&changed.withdrawn),
+            left_open: Some(tokens(&changed.left_open)),
+        })
+    }
 }
 
 impl IntoFuture for Revoke {

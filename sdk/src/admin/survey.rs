@@ -292,10 +292,6 @@ impl Admin {
         link: Arc<Link>,
         request: &SurveyGroup,
     ) -> Result<BrokerSurvey> {
-        if !link.knows_failing_jobs {
-            let topics = self.survey_legacy_broker(&link, request).await?;
-            return Ok((link, topics));
-        }
         let mut request = request.clone();
         let mut topics = Vec::new();
         loop {

@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use quorate_protocol::{ChangeTopicQuota, Text, TopicLimits, TopicQuotaInfo, rpc};
 
-use crate::admin::{Admin, LostAnswer, Repeat, if_unknown_before};
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::error::{Error, Result};
 use crate::runtime::any_executor::on_any_executor;
 
@@ -166,9 +166,7 @@ impl SetTopicQuota {
             Repeat::Forbidden,
             &lost_answer,
         );
-        let changed = changing
-            .await
-            .map_err(|error| if_unknown_before("0.4", error, "topic quotas"))?;
+        let changed = changing.await?;
         Ok(TopicQuota::of(&changed))
     }
 }

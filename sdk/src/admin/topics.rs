@@ -158,17 +158,11 @@ impl CreateTopic {
         TopicSettings::from(&self.options.settings.to_wire())
     }
 
-    async fn create(mut self) -> Result<CreatedTopic> {
+    async fn create(self) -> Result<CreatedTopic> {
         if let Some(error) = self.error {
             return Err(error);
         }
-        let is_uncapped = self.options.settings.dedup_ids_max == TopicSettings::NO_DEDUP_CAP;
         match self.send().await {
-            // The answer of brokers before 0.3, which need a cap.
-            Err(error) if is_uncapped && error.to_string().contains("dedup_ids_max is at most") => {
-                self.options.settings.dedup_ids_max = TopicSettings::LEGACY_DEDUP_CAP;
-                self.send().await
-            }
             Err(denial)
                 if self.if_not_exists && denial.code() == ErrorCode::AUTHORIZATION_FAILED =>
             {

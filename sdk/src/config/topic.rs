@@ -83,7 +83,7 @@ impl From<&SettingsBody> for TopicSettings {
 impl TopicSettings {
     /// The value of `dedup_ids_max` that means no cap, `none` as text.
     pub const NO_DEDUP_CAP: u32 = quorate_protocol::TopicSettings::NO_DEDUP_CAP;
-    /// The cap that a new topic gets instead of none, until an upgrade to 0.3 is finalized.
+    /// The cap of the topics that were created without one before feature level 3.
     pub const LEGACY_DEDUP_CAP: u32 = 131_072;
 
     pub(crate) fn to_wire(self) -> SettingsBody {

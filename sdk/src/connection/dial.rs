@@ -8,11 +8,9 @@ use futures_util::TryFutureExt;
 use quorate_net::connecting::while_receiving;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
-    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH,
-    FEATURE_FIRST_BATCH, FEATURE_JOBS, FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS,
-    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject,
-    InstanceId, Kind, Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
+    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
+    Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message, OLDEST_RELEASE,
+    PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -425,6 +423,7 @@ impl Dialer {
                 return Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message));
             }
         };
+        check_release(server, &ack)?;
         // Before the client takes this cluster for its own.
         if let Some(tunnel) = through {
             tunnel.check(&ack)?;
@@ -462,20 +461,7 @@ impl Dialer {
         Hello {
             min_version: PROTOCOL_VERSION,
             max_version: PROTOCOL_VERSION,
-            features: renewal
-                | FEATURE_PATTERNS
-                | FEATURE_FAILING_JOBS
-                | FEATURE_FETCH
-                | FEATURE_JOBS
-                | FEATURE_DELIVERIES
-                | FEATURE_MEMBER_STATE
-                | FEATURE_WAITS
-                | FEATURE_FIRST_BATCH
-                | FEATURE_CALLERS
-                | FEATURE_QUOTAS
-                | FEATURE_SPOOLS
-                | FEATURE_RETENTION_COUNTS
-                | FEATURE_CLUSTER_ID,
+            features: REQUIRED_FEATURES | FEATURE_CLUSTER_ID | renewal,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,
@@ -518,6 +504,15 @@ async fn first_answer(
     Err(error)
 }
 
+fn check_release(server: &str, ack: &HelloAck) -> Result<()> {
+    if ack.features & REQUIRED_FEATURES == REQUIRED_FEATURES {
+        return Ok(());
+    }
+    let message = format!("{server} runs a version of Quorate before {OLDEST_RELEASE}");
+    let help = format!("upgrade the brokers, or use a client of version {OLDEST_RELEASE}");
+    Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message).with_help(help))
+}
+
 fn hello_rejected(server: &str, reject: &HelloReject) -> Error {
     let text = reject.text.as_str();
     let why = if text.is_empty() {
@@ -527,8 +522,8 @@ fn hello_rejected(server: &str, reject: &HelloReject) -> Error {
     };
     let error = Error::new(reject.code, format!("{server} refused this client: {why}"));
     let error = error.with_retry_after_ms(reject.retry_after_ms);
-    if reject.code == ErrorCode::UNSUPPORTED_VERSION {
-        let (min, max) = (reject.min_version, reject.max_version);
+    let (min, max) = (reject.min_version, reject.max_version);
+    if !(min..=max).contains(&PROTOCOL_VERSION) {
         return error.with_help(format!(
             "the broker speaks protocol versions {min} to {max}, this client {PROTOCOL_VERSION}"
         ));

@@ -9,10 +9,8 @@ use parking_lot::Mutex;
 use quinn::VarInt;
 use quorate_protocol::internal::{micros, millis_u32};
 use quorate_protocol::{
-    Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_DELIVERIES,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_FIRST_BATCH, FEATURE_JOBS, FEATURE_MEMBER_STATE,
-    FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
-    Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
+    Blob, Body, BrokerId, ErrorCode, FEATURE_CERTIFICATES, ForCaller, HelloAck, Kind, Limits, Op,
+    Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, Text,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -60,26 +58,6 @@ pub(crate) struct Link {
     greeted: (u64, Clock),
     /// Whether the broker renews certificates.
     pub(crate) renews_certificates: bool,
-    /// Whether the broker takes patterns of topics.
-    pub(crate) knows_patterns: bool,
-    /// Whether the broker has `FEATURE_FAILING_JOBS`.
-    pub(crate) knows_failing_jobs: bool,
-    /// Whether the broker has `FEATURE_FETCH`.
-    knows_fetch: bool,
-    /// Whether the broker has `FEATURE_JOBS`.
-    pub(crate) knows_jobs: bool,
-    /// Whether the broker has `FEATURE_DELIVERIES`.
-    pub(crate) knows_deliveries: bool,
-    /// Whether the broker has `FEATURE_MEMBER_STATE`.
-    pub(crate) knows_member_state: bool,
-    /// Whether the broker has `FEATURE_SPOOLS`.
-    pub(crate) knows_spools: bool,
-    /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
-    pub(crate) counts_retention: bool,
-    /// Whether the broker has `FEATURE_FIRST_BATCH`.
-    pub(crate) takes_first_batch: bool,
-    /// Whether the broker has `FEATURE_CALLERS`.
-    knows_callers: bool,
     executor: ClientRuntime,
     pub(super) congested: CongestedTime,
     limits: Limits,
@@ -114,16 +92,6 @@ pub(crate) struct Stream {
     pub(crate) broker: BrokerId,
     /// The broker's name.
     pub(crate) name: Arc<str>,
-    /// Whether the broker has `FEATURE_FAILING_JOBS`.
-    pub(crate) knows_failing_jobs: bool,
-    /// Whether the broker has `FEATURE_FETCH`.
-    pub(crate) knows_fetch: bool,
-    /// Whether the broker has `FEATURE_JOBS`.
-    pub(crate) knows_jobs: bool,
-    /// Whether the broker has `FEATURE_DELIVERIES`.
-    pub(crate) knows_deliveries: bool,
-    /// Whether the broker has `FEATURE_MEMBER_STATE`.
-    pub(crate) knows_member_state: bool,
     /// The round-trip time of the connection when the stream was accepted.
     pub(crate) rtt: Duration,
     /// The shortest one until then: that of the network, without time in queues.
@@ -227,16 +195,6 @@ impl Link {
             expiring: CancellationToken::new(),
             greeted: (ack.now.micros(), executor.start_clock(None)),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
-            knows_patterns: ack.features & FEATURE_PATTERNS != 0,
-            knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
-            knows_fetch: ack.features & FEATURE_FETCH != 0,
-            knows_jobs: ack.features & FEATURE_JOBS != 0,
-            knows_deliveries: ack.features & FEATURE_DELIVERIES != 0,
-            knows_member_state: ack.features & FEATURE_MEMBER_STATE != 0,
-            knows_spools: ack.features & FEATURE_SPOOLS != 0,
-            counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
-            takes_first_batch: ack.features & FEATURE_FIRST_BATCH != 0,
-            knows_callers: ack.features & FEATURE_CALLERS != 0,
             executor,
             congested,
             limits: established(ack),
@@ -323,8 +281,7 @@ impl Link {
         self.request_for(None, op, request, timeout).await
     }
 
-    /// Sends a request for a caller of the gateway. A broker of an earlier version relies on the
-    /// gateway's own check.
+    /// Sends a request for a caller of the gateway.
     pub(crate) async fn request_for<Question: Body, Answer: Body>(
         &self,
         caller: Option<&Text<256>>,
@@ -334,7 +291,7 @@ impl Link {
     ) -> Result<Answer> {
         let mut op = op.op();
         let mut body = request.to_bytes();
-        if let Some(caller) = caller.filter(|_| self.knows_callers).cloned() {
+        if let Some(caller) = caller.cloned() {
             let inner = Blob::new(body)
                 .map_err(|error| Error::invalid(format!("the request is too large: {error}")))?;
             (op, body) = (
@@ -441,11 +398,6 @@ impl Link {
                 receiver,
                 broker: self.broker,
                 name: Arc::clone(&self.name),
-                knows_failing_jobs: self.knows_failing_jobs,
-                knows_fetch: self.knows_fetch,
-                knows_jobs: self.knows_jobs,
-                knows_deliveries: self.knows_deliveries,
-                knows_member_state: self.knows_member_state,
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
                 _slot: slot,
@@ -492,17 +444,7 @@ impl Link {
             self.congested.clone(),
         );
         sender.set_priority(priority);
-        if open.on_behalf_of.is_some() && !self.knows_callers && open.stream != StreamType::ADMIN {
-            // A broker of an earlier version would refuse the stream.
-            sender
-                .send(&StreamOpen {
-                    on_behalf_of: None,
-                    ..open.clone()
-                })
-                .await?;
-        } else {
-            sender.send(open).await?;
-        }
+        sender.send(open).await?;
         Ok((sender, receiver))
     }
 

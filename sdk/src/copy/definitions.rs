@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_protocol::internal::levels::GROUP_OWNERS_LEVEL;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
@@ -14,7 +15,7 @@ use quorate_protocol::{
     rpc,
 };
 
-use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, malformed, valid};
+use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, malformed, valid};
 use crate::client_handle::ClientHandle;
 use crate::copy::partition::StoredPartition;
 use crate::error::{Error, Result};
@@ -128,7 +129,7 @@ impl Copies {
     /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// No broker answers, or it is older than 0.3 (`UnsupportedVersion`).
+    /// No broker answers.
     pub async fn list(&self) -> Result<Vec<CopyOf>> {
         Ok(self.list_with_marks().await?.copies)
     }
@@ -148,8 +149,7 @@ impl Copies {
     /// If this future is dropped, the change may still be made.
     ///
     /// # Errors
-    /// The cluster is below feature level 4 (`FeatureNotFinalized`, or `UnsupportedVersion`), or
-    /// this client is no administrator.
+    /// This client is no administrator.
     pub async fn mark(&self, copies: &[TopicId], mark: CopyMark) -> Result<()> {
         for page in copies.chunks(MarkCopies::COPIES_MAX) {
             let request = MarkCopies::new(Bounded::clipped(page.iter().copied()), mark);
@@ -165,10 +165,9 @@ impl Copies {
         loop {
             let copies = &mut listed.copies;
             let after = Text::clipped(copies.last().map_or(&after, |last| &last.name));
-            let answer = admin
+            let (page, fields) = admin
                 .ask_with_fields(rpc::LIST_COPIES, &ListCopies { after })
-                .await;
-            let (page, fields) = answer.map_err(|error| if_unknown(error, "copies of topics"))?;
+                .await?;
             if let Some(field) = fields.get::<CopyMarks>().map_err(malformed)? {
                 listed.fenced = field.fenced;
                 listed.marks.get_or_insert_default().extend(field.marks);
@@ -217,7 +216,6 @@ impl Copies {
     pub async fn check_create(&self, name: &str, source: &TopicDefinition) -> Result<()> {
         let request = creation(name, source, true)?;
         match self.ask(rpc::CREATE_COPY, &request).await {
-            // Version 0.3 gives this answer to every dry run that has passed.
             Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => Ok(()),
             answer => answer.map(drop),
         }
@@ -260,10 +258,9 @@ impl Copies {
         let mut has_all_pauses = true;
         loop {
             let after = Text::clipped(groups.last().map_or("", |last| &last.name));
-            let answer = admin
+            let (page, fields) = admin
                 .ask_with_fields(rpc::LIST_DEFINED_GROUPS, &ListDefinedGroups { after })
-                .await;
-            let (page, fields) = answer.map_err(|error| if_unknown(error, "copies of topics"))?;
+                .await?;
 
             let pauses: Option<GroupPauses> = fields.get().map_err(malformed)?;
             has_all_pauses &= pauses.is_some();
@@ -298,12 +295,8 @@ impl Copies {
         loop {
             let question = ListGroups { name };
             let answer = admin.ask_with_fields(rpc::LIST_GROUP_PAGE, &question).await;
-            let no_list = [
-                ErrorCode::UNSUPPORTED_VERSION,
-                ErrorCode::AUTHORIZATION_FAILED,
-            ];
-            let (page, fields) = match answer.map_err(|error| if_unknown(error, "pauses")) {
-                Err(error) if no_list.contains(&error.code()) => return Ok(pauses),
+            let (page, fields) = match answer {
+                Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Ok(pauses),
                 answer => answer?,
             };
 
@@ -374,12 +367,16 @@ impl Copies {
         let answer = admin
             .change(rpc::RESTORE_GROUP_OWNER, &request, Repeat::Allowed, &lost)
             .await;
-        match answer.map_err(|error| if_unknown(error, "owners")) {
-            Err(error) if error.code() == ErrorCode::UNSUPPORTED_VERSION => {
+        match answer {
+            // A broker of 0.9 answers with this code, because it does not know the request.
+            Err(error)
+                if error.code() == ErrorCode::INVALID_ARGUMENT
+                    && admin.cluster_status().await?.feature_level < GROUP_OWNERS_LEVEL =>
+            {
                 let message = format!(
                     "a broker before version 0.10 cannot store the owner of the group {name}"
                 );
-                Err(Error::new(error.code(), message)
+                Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
                     .with_help("upgrade the brokers, and run `quorate cluster finalize`"))
             }
             answer => answer.map(drop),
@@ -415,8 +412,7 @@ impl Copies {
     }
 
     async fn ask<Q: Body, A: Body>(&self, op: Rpc<Q, A>, question: &Q) -> Result<A> {
-        let answer = Admin::new(&self.handle).ask(op, question).await;
-        answer.map_err(|error| if_unknown(error, "copies of topics"))
+        Admin::new(&self.handle).ask(op, question).await
     }
 
     async fn change<Q: Body, A: Body>(
@@ -430,14 +426,13 @@ impl Copies {
             check_with: "run the same command again".to_owned(),
         };
         let admin = Admin::new(&self.handle);
-        let answer = admin.change(op, request, Repeat::Allowed, &lost).await;
-        answer.map_err(|error| if_unknown(error, "copies of topics"))
+        admin.change(op, request, Repeat::Allowed, &lost).await
     }
 }
 
 impl Admin {
-    /// What a topic is a copy of; `None` for an ordinary topic, and in a cluster that is too old to
-    /// have copies. The future may be dropped at any time.
+    /// What a topic is a copy of; `None` for an ordinary topic. The future
+    /// may be dropped at any time.
     ///
     /// # Errors
     /// No broker answers.
@@ -449,10 +444,7 @@ impl Admin {
         let copies = Copies::new(&self.handle)
             .list_between(before, Some(topic))
             .await;
-        match copies {
-            Err(error) if error.code() == ErrorCode::UNSUPPORTED_VERSION => Ok(None),
-            copies => Ok(copies?.copies.into_iter().find(|copy| copy.name == topic)),
-        }
+        Ok(copies?.copies.into_iter().find(|copy| copy.name == topic))
     }
 }
 

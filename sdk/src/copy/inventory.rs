@@ -6,8 +6,8 @@ use crate::admin::{Admin, malformed};
 use crate::copy::definitions::TopicDefinition;
 use crate::error::Result;
 
-/// How often an older broker is asked. A topic that is created between the two requests looks like
-/// a hidden one.
+/// How often the topics are counted by the status. A topic that is created between the two
+/// requests looks like a hidden one.
 const COUNTS_MAX: usize = 3;
 
 /// The topics of a cluster, and its time.
@@ -69,8 +69,8 @@ impl Admin {
         })
     }
 
-    /// A broker before 0.4 counts all partitions in its status, and tells its time when a
-    /// connection begins.
+    /// For a list that had no room for its census. A broker counts all partitions in its status,
+    /// and tells its time when a connection begins.
     async fn count_by_status(&self, topics: Vec<TopicDefinition>) -> Result<Inventory> {
         let request = ClusterStatusRequest {
             partitions: false,

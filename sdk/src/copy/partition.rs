@@ -97,8 +97,7 @@ impl StoredPartition {
     /// The future may be dropped at any time.
     ///
     /// # Errors
-    /// The topic was deleted, the partition has no leader, this client may not make backups, or the
-    /// broker is older than 0.3 (`UnsupportedVersion`).
+    /// The topic was deleted, the partition has no leader, or this client may not make backups.
     pub async fn state(&self) -> Result<PartitionState> {
         Ok(self.state_by(false, false).await?.0)
     }
@@ -312,17 +311,7 @@ impl StoredPartition {
     ) -> Result<Stream, Rejected> {
         let core = self.core();
         let open = core.stream_open(stream, self.topic, self.partition, params);
-        let opened = core.pool.open(Some(leader), &open, priority).await;
-        opened.map_err(|rejected| {
-            if rejected.error.to_string().contains("unknown stream type") {
-                let message = format!(
-                    "broker {leader} runs a version before 0.3, which has no copies of topics"
-                );
-                Error::new(ErrorCode::UNSUPPORTED_VERSION, message).into()
-            } else {
-                rejected
-            }
-        })
+        core.pool.open(Some(leader), &open, priority).await
     }
 
     pub(super) fn core(&self) -> &Arc<Core> {

@@ -324,15 +324,6 @@ impl Core {
 
     /// Asks a broker for the topics that match these names and patterns.
     pub(crate) async fn look_up_matching(&self, patterns: &[String]) -> Result<()> {
-        let link = self.pool.any_in_time().await?;
-        if !link.knows_patterns {
-            let message = format!(
-                "{} is a broker of an earlier version, which does not support topic patterns",
-                link.address
-            );
-            return Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
-                .with_help("quorate cluster restart --rolling"));
-        }
         let request = MetadataRequest {
             topics: Bounded::clipped(patterns.iter().map(|name| Text::clipped(name))),
             create: false,

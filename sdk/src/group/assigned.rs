@@ -210,10 +210,9 @@ impl Assigned {
     }
 
     /// Records that a stream to a broker is open, with this round-trip time.
-    pub(super) fn connect(&self, broker: BrokerId, knows_failing_jobs: bool, rtt: Duration) {
+    pub(super) fn connect(&self, broker: BrokerId, rtt: Duration) {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
-        session.knows_failing_jobs = knows_failing_jobs;
         session.rtt = rtt;
         session.fetch.connect();
         // The broker assigns again on this stream whatever the member has given up.

@@ -24,11 +24,11 @@ use std::time::Duration;
 
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Compaction,
-    Demand, End, ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams,
-    GroupSettings, Kind, Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker,
-    PartitionId, Ping, Pong, ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen,
-    StreamType, Suspects, Term, Text, TopicId, Unassign, WorkerResumed,
+    Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Compaction, Demand, End,
+    ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
+    Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker, PartitionId, Ping, Pong,
+    ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term, Text,
+    TopicId, Unassign, WorkerResumed,
 };
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -269,15 +269,10 @@ impl MemberStream {
             settings: Bounded::clipped(expected.cloned()),
         };
 
-        if let Some(name) = options.member.as_ref().filter(|_| stream.knows_jobs) {
+        if let Some(name) = &options.member {
             let name = Text::clipped(name);
             stream.sender.send(&MemberName { name }).await?;
-        } else if let Some(worker) = self
-            .identity
-            .worker
-            .as_ref()
-            .filter(|_| stream.knows_deliveries)
-        {
+        } else if let Some(worker) = &self.identity.worker {
             stream.sender.send(worker).await?;
         }
         stream.sender.send(&join).await?;
@@ -285,8 +280,7 @@ impl MemberStream {
             stream.sender.send_optional(&**resumed).await?;
         }
 
-        self.assigned
-            .connect(self.broker, stream.knows_failing_jobs, stream.rtt);
+        self.assigned.connect(self.broker, stream.rtt);
         let mut work = self.assigned.work_for(self.broker);
         // Answers and the demand may be left from the stream before.
         work.mark_changed();
@@ -418,7 +412,7 @@ impl MemberStream {
             .assigned
             .is_work_queue()
             .then(|| self.assigned.demand(self.broker));
-        if demand.is_some() && stream.knows_member_state {
+        if demand.is_some() {
             let (state, changes_at) = self.assigned.member_state();
             schedule.flush_at = changes_at;
             if std::mem::replace(&mut schedule.state, state) != state {
@@ -472,15 +466,11 @@ impl MemberStream {
         }
 
         // A wider demand comes last, and a Fetch carries its own.
-        let Some(fetch) = self.assigned.take_fetch(self.broker, stream.knows_fetch) else {
+        let Some(fetch) = self.assigned.take_fetch(self.broker) else {
             return send_demand(stream, demand).await;
         };
         schedule.demand = Some(fetch.demand);
-        if stream.knows_fetch {
-            stream.sender.send(&fetch).await
-        } else {
-            send_demand(stream, schedule.demand).await
-        }
+        stream.sender.send(&fetch).await
     }
 
     fn take_settings(&self, joined: &GroupJoined, schedule: &mut Schedule) -> Result<()> {
@@ -692,8 +682,7 @@ async fn pause(
 
 async fn send_demand(stream: &mut Stream, demand: Option<Demand>) -> Result<()> {
     match demand {
-        Some(demand) if stream.knows_failing_jobs => stream.sender.send(&demand).await,
-        Some(Demand { records, .. }) => stream.sender.send(&Capacity { records }).await,
+        Some(demand) => stream.sender.send(&demand).await,
         None => Ok(()),
     }
 }

@@ -145,8 +145,6 @@ pub(super) struct BrokerSession {
     pub(super) expired: bool,
     /// Whether the member leaves or has left this broker because its application hangs.
     pub(super) has_stepped_out: bool,
-    /// Whether the broker has `FEATURE_FAILING_JOBS`.
-    pub(super) knows_failing_jobs: bool,
     /// The shortest round-trip time of the stream.
     pub(super) rtt: Duration,
     /// How fast the broker sends records of a work queue.
@@ -163,7 +161,6 @@ impl Default for BrokerSession {
             has_work: false,
             expired: false,
             has_stepped_out: false,
-            knows_failing_jobs: false,
             rtt: Duration::ZERO,
             received: RateMeter::default(),
             transfer: TransferRate::default(),

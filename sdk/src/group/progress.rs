@@ -225,8 +225,7 @@ impl PartitionProgress {
         let lists = details.chain([(assign.next, &*assign.settled)]);
         let ends = lists.filter_map(|(from, runs)| offset_ranges(from, runs).last());
         let reach = ends.fold(assign.next, |reach, (_, end)| reach.max(end));
-        // Older brokers silently truncate a long list.
-        assign.settled.len() < 16_384 && self.confirmed.next_range(reach).is_some()
+        self.confirmed.next_range(reach).is_some()
     }
 
     pub(super) fn add_suspects(&mut self, suspects: &Suspects) {

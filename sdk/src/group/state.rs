@@ -389,15 +389,10 @@ impl AssignedState {
         attempt: u32,
     ) -> Option<GuardedRecord> {
         let owned = self.partitions.get(&partition)?;
-        let session = self.brokers.get(&owned.broker);
-        let number = owned
-            .progress
-            .number
-            .filter(|_| session.is_some_and(|session| session.knows_failing_jobs));
         Some(GuardedRecord {
             partition,
             record: LentRecord { offset, attempt },
-            assignment: number.map(|number| (owned.broker, number)),
+            assignment: owned.progress.number.map(|number| (owned.broker, number)),
             suspicion: owned.progress.suspicion(offset),
         })
     }

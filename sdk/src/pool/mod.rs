@@ -392,25 +392,11 @@ impl Pool {
             .collect()
     }
 
-    /// Whether there is a connection, and the brokers of all count the records that retention
-    /// deletes.
-    pub(crate) fn all_count_retention(&self) -> bool {
-        let links = self.links.lock();
-        let mut usable = links.usable().peekable();
-        usable.peek().is_some() && usable.all(|link| link.counts_retention)
-    }
-
     /// A connection to a broker that renews certificates.
     pub(crate) fn link_that_renews(&self) -> Option<Arc<Link>> {
         let links = self.links.lock();
         let mut renewing = links.usable().filter(|link| link.renews_certificates);
         renewing.next().cloned()
-    }
-
-    /// A connection to a broker before version 0.7.
-    pub(crate) fn link_without_deliveries(&self) -> Option<Arc<Link>> {
-        let links = self.links.lock();
-        links.usable().find(|link| !link.knows_deliveries).cloned()
     }
 
     /// When this client's certificate is valid, since the Unix epoch.

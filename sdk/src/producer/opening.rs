@@ -51,8 +51,7 @@ async fn open_on(lane: &Lane, link: &Link, slot: OwnedSemaphorePermit) -> Result
 
 fn first_batch(lane: &Lane, link: &Link) -> Option<OutgoingBatch> {
     // At level `none` a batch succeeds when it is sent, and could not be taken back.
-    let may_go_ahead = link.takes_first_batch
-        && !link.is_suspect()
+    let may_go_ahead = !link.is_suspect()
         && lane.context.level != AckLevel::None
         && lane.last_failure.lock().is_none();
     may_go_ahead.then(|| lane.first_batch(FIRST_BATCH_BYTES_MAX))?

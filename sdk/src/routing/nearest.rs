@@ -81,7 +81,6 @@ impl Core {
                 .await?)
         };
         let asking = self.while_leader_unchanged(place, leader, asking);
-        // Brokers of earlier versions refuse the request.
         let Ok(Ok(found)) = self.executor.timeout(limit, asking).await else {
             return Nearest::Missing;
         };

@@ -209,13 +209,6 @@ impl<'a> SpoolForwarder<'a> {
         with_leader(core, place, async |leader| {
             let asking = async {
                 let link = core.pool.connection_to(leader).await?;
-                if !link.knows_spools {
-                    let message = format!(
-                        "{} is a broker of an earlier version, which does not support spools",
-                        link.address
-                    );
-                    return Err(Error::new(ErrorCode::FEATURE_NOT_FINALIZED, message).into());
-                }
                 let limit = core.options.client.request_timeout;
                 Ok(core
                     .request(&link, rpc::FIND_SPOOL, &request, limit)

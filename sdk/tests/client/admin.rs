@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::{AckLevel, BrokerId, Client, Error, ErrorKind, Flush, Outcome, PartitionId, Start};
-use quorate_protocol::Op;
+use quorate_protocol::{Op, REQUIRED_FEATURES};
 use quorate_tests::Nat;
 
 use crate::fake::FakeCluster;
@@ -163,15 +163,16 @@ async fn claim_of_a_name_is_unknown_when_no_answer_comes() {
 }
 
 #[quorate_tests::test]
-async fn producer_names_say_that_a_broker_is_too_old() {
+async fn older_broker_is_refused_with_the_step() {
+    const NEWEST_FEATURE: u64 = 1 << REQUIRED_FEATURES.ilog2();
     let cluster = FakeCluster::start(1).await;
-    let admin = cluster.client().await.admin();
-    let listed = admin.producer_names(None, "*").await.unwrap_err();
-    let deleted = admin.delete_producer_names(None, "*").await.unwrap_err();
-    for error in [listed, deleted] {
-        assert_eq!(error.code(), quorate::ErrorCode::UNSUPPORTED_VERSION);
-        assert!(error.to_string().contains("before 0.5"), "{error}");
-    }
+    cluster.withhold_features(NEWEST_FEATURE);
+
+    let error = cluster.builder().await.unwrap_err();
+
+    assert_eq!(error.code(), quorate::ErrorCode::UNSUPPORTED_VERSION);
+    assert!(error.to_string().contains("before 0.9"), "{error}");
+    assert!(error.help().unwrap().starts_with("upgrade the brokers"));
 }
 
 const LARGE_ANSWER_BYTES: usize = 20_000;

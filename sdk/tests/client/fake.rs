@@ -15,9 +15,10 @@ use quorate_protocol::{
     Ack, AckLevel, Acks, Blob, Body, Bounded, BrokerId, BrokerInfo, Credit, DraftBatch, ErrorCode,
     FRAME_HEADER_LEN, FrameHeader, GoAway, GoAwayReason, GroupId, Hello, HelloAck, HybridTime,
     Kind, Limits, Message, MetadataReply, Nack, Offset, Op, PUBLISH_HEADER_LEN, PartitionId,
-    PartitionInfo, Ping, Pong, ProducerEpoch, ProducerGranted, ProducerId, ReadEnd, Reply, Request,
-    SessionId, Stamp, Start, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
-    Term, Text, TopicId, TopicInfo, TopicList, TopicSettings, TopologyUpdate, records_header,
+    PartitionInfo, Ping, Pong, ProducerEpoch, ProducerGranted, ProducerId, REQUIRED_FEATURES,
+    ReadEnd, Reply, Request, SessionId, Stamp, Start, StreamAccept, StreamOpen, StreamReject,
+    StreamType, SubscribeParams, Term, Text, TopicId, TopicInfo, TopicList, TopicSettings,
+    TopologyUpdate, records_header,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -64,8 +65,6 @@ struct State {
     behaviors: BTreeMap<u16, LeaderBehavior>,
     redirects: BTreeMap<u16, u16>,
     sends_updates: bool,
-    /// The feature bits of new connections.
-    features: u64,
     /// The brokers that do not answer a new stream yet.
     holding: BTreeSet<u16>,
     /// The requests that brokers have received on control streams.
@@ -85,6 +84,8 @@ struct State {
     forgotten: u64,
     /// A newer producer has taken the name of every named one.
     names_taken: bool,
+    /// The required features that the brokers do not offer.
+    missing_features: u64,
     /// The brokers that received a request for a stream.
     asked: Vec<u16>,
     metadata_requests: usize,
@@ -350,6 +351,12 @@ impl FakeCluster {
             .change(|state| state.leaving.insert(broker, prefer));
     }
 
+    /// Makes the brokers look like an older version to new connections.
+    pub(crate) fn withhold_features(&self, features: u64) {
+        self.shared
+            .change(|state| state.missing_features = features);
+    }
+
     /// Makes a broker ignore requests, new streams and batches. It still answers pings, so its
     /// connections never time out.
     pub(crate) fn hang(&self, broker: u16) {
@@ -360,11 +367,6 @@ impl FakeCluster {
     pub(crate) fn set_retry_after(&self, wait: Duration) {
         let millis = u32::try_from(wait.as_millis()).unwrap();
         self.shared.change(|state| state.retry_after_ms = millis);
-    }
-
-    /// Makes new connections have these feature bits.
-    pub(crate) fn set_features(&self, features: u64) {
-        self.shared.change(|state| state.features = features);
     }
 
     /// Makes a broker keep back its answers to new streams, or send them.
@@ -616,7 +618,7 @@ impl FakeStream {
         let state = self.shared.state.lock();
         HelloAck {
             version: 1,
-            features: state.features,
+            features: REQUIRED_FEATURES & !state.missing_features,
             kinds: Bounded::empty(),
             cluster: Text::clipped("test"),
             broker: BrokerId::new(self.id),
@@ -633,16 +635,6 @@ impl FakeStream {
     }
 
     fn answer(&self, request: &Request) -> Reply {
-        if [Op::LIST_PRODUCER_NAMES, Op::DELETE_PRODUCER_NAMES].contains(&request.op) {
-            // The answer of version 0.4.
-            return Reply {
-                correlation: request.correlation,
-                code: ErrorCode::INVALID_ARGUMENT,
-                detail: Text::clipped("unknown request Op(0x75)"),
-                retry_after_ms: 0,
-                body: Blob::default(),
-            };
-        }
         let mut state = self.shared.state.lock();
         let is_fenced = request.op == Op::INIT_PRODUCER
             && state.names_taken
@@ -753,7 +745,7 @@ impl FakeStream {
         }
     }
 
-    /// Answers an administrative request, without tagged fields like a broker before 0.4.
+    /// Answers an administrative request, without tagged fields, as if the frame were full.
     async fn administer(mut self) -> Option<()> {
         let (request, _) = next::<Request>(&mut self.receive).await?;
         if self.ignores(request.op) {

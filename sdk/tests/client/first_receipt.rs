@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate::{AckLevel, Client, ErrorCode, Message, Outcome, Producer};
-use quorate_protocol::{FEATURE_FIRST_BATCH, FIRST_BATCH_BYTES_MAX, Op};
+use quorate_protocol::{FIRST_BATCH_BYTES_MAX, Op};
 use quorate_tests::{PATIENCE, eventually};
 
 use crate::fake::FakeCluster;
@@ -12,9 +12,8 @@ use crate::fake::FakeCluster;
 const LEADER: u16 = 1;
 const OTHER: u16 = 2;
 
-async fn cluster(features: u64) -> (FakeCluster, Client) {
+async fn cluster() -> (FakeCluster, Client) {
     let fakes = FakeCluster::start(2).await;
-    fakes.set_features(features);
     let client = fakes.builder().request_timeout(PATIENCE).await.unwrap();
     (fakes, client)
 }
@@ -34,33 +33,32 @@ async fn goes_ahead(fakes: &FakeCluster, client: &Client, producer: &Producer, l
 }
 
 #[quorate_tests::test]
-async fn only_a_small_batch_goes_ahead_and_only_to_a_broker_that_takes_it() {
+async fn only_a_small_batch_goes_ahead() {
     // A batch has less than this besides the value of its only message.
     const HEADERS: usize = 200;
     let cases = [
-        (FEATURE_FIRST_BATCH, FIRST_BATCH_BYTES_MAX - HEADERS, true),
-        (FEATURE_FIRST_BATCH, FIRST_BATCH_BYTES_MAX, false),
-        (0, 1, false),
+        (FIRST_BATCH_BYTES_MAX - HEADERS, true),
+        (FIRST_BATCH_BYTES_MAX, false),
     ];
 
-    for (features, len, expected) in cases {
-        let (fakes, client) = cluster(features).await;
+    for (len, expected) in cases {
+        let (fakes, client) = cluster().await;
         let producer = client.producer("orders").await.unwrap();
         let has_left = goes_ahead(&fakes, &client, &producer, len).await;
-        assert_eq!(has_left, expected, "{len} bytes, features {features}");
+        assert_eq!(has_left, expected, "{len} bytes");
     }
 }
 
 #[quorate_tests::test]
 async fn batch_without_a_receipt_waits_for_its_stream() {
-    let (fakes, client) = cluster(FEATURE_FIRST_BATCH).await;
+    let (fakes, client) = cluster().await;
     let producer = client.producer("orders").ack(AckLevel::None).await.unwrap();
     assert!(!goes_ahead(&fakes, &client, &producer, 1).await);
 }
 
 #[quorate_tests::test]
 async fn batch_of_a_refused_stream_is_stored_once_by_the_leader() {
-    let (fakes, client) = cluster(FEATURE_FIRST_BATCH).await;
+    let (fakes, client) = cluster().await;
     let producer = client.producer("orders").await.unwrap();
     fakes.set_updates(false);
     fakes.lead(OTHER);
@@ -77,7 +75,7 @@ async fn batch_of_a_refused_stream_is_stored_once_by_the_leader() {
 
 #[quorate_tests::test]
 async fn batch_of_refused_streams_expires_as_not_applied_and_leaves_no_gap() {
-    let (fakes, client) = cluster(FEATURE_FIRST_BATCH).await;
+    let (fakes, client) = cluster().await;
     let producer = client.producer("orders");
     let producer = producer
         .delivery_timeout(Duration::from_secs(2))
@@ -100,7 +98,7 @@ async fn batch_of_refused_streams_expires_as_not_applied_and_leaves_no_gap() {
 
 #[quorate_tests::test]
 async fn batch_of_an_unanswered_stream_expires_with_an_unknown_outcome() {
-    let (fakes, client) = cluster(FEATURE_FIRST_BATCH).await;
+    let (fakes, client) = cluster().await;
     let producer = client.producer("orders");
     let producer = producer
         .delivery_timeout(Duration::from_secs(1))
@@ -117,7 +115,7 @@ async fn batch_of_an_unanswered_stream_expires_with_an_unknown_outcome() {
 
 #[quorate_tests::test]
 async fn producer_asks_for_its_id_without_waiting_for_the_topic() {
-    let (fakes, client) = cluster(0).await;
+    let (fakes, client) = cluster().await;
     fakes.never_answer(&[Op::METADATA]);
 
     let has_asked = async || fakes.has_received(Op::INIT_PRODUCER).then_some(());
@@ -129,7 +127,7 @@ async fn producer_asks_for_its_id_without_waiting_for_the_topic() {
 
 #[quorate_tests::test]
 async fn named_producer_fences_none_if_its_topic_is_missing() {
-    let (fakes, client) = cluster(0).await;
+    let (fakes, client) = cluster().await;
     fakes.never_answer(&[Op::DESCRIBE_TOPIC]);
 
     let error = client

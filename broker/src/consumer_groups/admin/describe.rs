@@ -25,14 +25,9 @@ pub(super) const PAGE: usize = 1_024;
 const PAGE_BYTES: usize = 512 << 10;
 
 impl ConsumerGroups {
-    /// The groups after a name, in the order of their names. `fit`: the page may end early, so that
-    /// it fits a frame.
-    pub(crate) async fn list(
-        &self,
-        wanted: &ListGroups,
-        fit: bool,
-        viewer: &Viewer<'_>,
-    ) -> GroupList {
+    /// The groups after a name, in the order of their names. The page may end early, so that it
+    /// fits a frame.
+    pub(crate) async fn list(&self, wanted: &ListGroups, viewer: &Viewer<'_>) -> GroupList {
         let topology = self.shared.parts.metadata.topology();
         let led = self.led_for(viewer, "");
         let mut consumed = BTreeMap::<ConsumerGroupId, (BTreeSet<&str>, u64)>::new();
@@ -64,39 +59,10 @@ impl ConsumerGroups {
                 lag,
             });
         }
-        if fit {
-            keep_page(&mut groups, |group| bytes(&group.name, &group.topics));
-        }
+        keep_page(&mut groups, |group| bytes(&group.name, &group.topics));
         GroupList {
             groups: Bounded::clipped(groups),
         }
-    }
-
-    /// The positions of a group, and its first members.
-    ///
-    /// # Errors
-    /// There is no such group.
-    pub(crate) async fn describe(
-        &self,
-        wanted: &DescribeGroup,
-        viewer: &Viewer<'_>,
-    ) -> Result<GroupDescription, GroupError> {
-        let mut group = self.describe_work(wanted, viewer).await?.group;
-        let name = wanted.name.clone();
-        let after = None;
-        let GroupMembers { members, more } = self
-            .list_members(&ListGroupMembers { name, after }, viewer)
-            .await?;
-        if more {
-            // The reply has no field that could say so.
-            tracing::warn!(
-                group = wanted.name.as_str(),
-                listed = members.len(),
-                "a client of an earlier version was given only some members of a consumer group; upgrade the client"
-            );
-        }
-        group.members = members;
-        Ok(group)
     }
 
     /// The positions of a group, with the numbers of running and delayed records.

@@ -111,10 +111,6 @@ const fn explanation(refusal: JobRefusal) -> (ErrorCode, &'static str) {
             ErrorCode::LEADER_UNKNOWN,
             "the leader does not know its state yet; repeat this after the session timeout",
         ),
-        JobRefusal::EarlierClient => (
-            ErrorCode::UNSUPPORTED_VERSION,
-            "a member has a client before 0.6, which runs no delayed job early; upgrade it",
-        ),
     }
 }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_protocol::{
-    AsideList, Bounded, ChangeGroup, DropParked, ErrorCode, GroupChanged, ListAside, ListParked,
-    Offset, ParkedList, ParkedRecord, PartitionCursor, Text, offset_runs,
+    Bounded, ChangeGroup, DropParked, ErrorCode, GroupChanged, ListParked, Offset, ParkedList,
+    ParkedRecord, PartitionCursor, Text, offset_runs,
 };
 
 use crate::consumer_groups::admin::describe::{PAGE, place, position};
@@ -20,25 +20,6 @@ use crate::partition::Partition;
 use crate::partition::cursors::{CursorChange, GroupCursor};
 
 impl ConsumerGroups {
-    /// The first page of [`Self::list_parked`], without reasons.
-    ///
-    /// # Errors
-    /// There is no such group.
-    pub(crate) fn list_parked_offsets(
-        &self,
-        wanted: ListAside,
-        viewer: &Viewer<'_>,
-    ) -> Result<AsideList, GroupError> {
-        let ListAside { name, topic } = wanted;
-        let after = None;
-        let list = self.list_parked(&ListParked { name, topic, after }, viewer)?;
-        let records = list.records.into_vec().into_iter();
-        Ok(AsideList {
-            records: Bounded::clipped(records.map(|record| (record.at, record.offset))),
-            total: list.total,
-        })
-    }
-
     /// A page of the records that a group has parked.
     ///
     /// # Errors

@@ -44,7 +44,6 @@ impl PartitionedGroup {
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
     ) -> Result<(), ErrorCode> {
         let member = self.members.of(stream).ok_or(ErrorCode::STALE_GENERATION)?;
-        let marks_waits = member.joining.marks_waits;
         let key = member.assignments.get(&settle.assignment).copied();
         let key = key.ok_or(ErrorCode::STALE_GENERATION)?;
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
@@ -76,7 +75,7 @@ impl PartitionedGroup {
         let wall = self.wall_start + now;
         for failed in &settle.failed {
             partition.queue.push(stored_failure(failed, wall));
-            if DelayKind::of(&self.settings, failed, marks_waits) == DelayKind::Wait {
+            if DelayKind::of(&self.settings, failed) == DelayKind::Wait {
                 partition.queue.push(CursorChange::Wait {
                     offset: failed.offset,
                     attempt: failed.attempts,

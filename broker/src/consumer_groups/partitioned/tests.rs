@@ -269,10 +269,6 @@ impl World {
                     topics: TopicPatterns::new(["t"].into_iter()).unwrap(),
                     session: SESSION,
                     stays: false,
-                    announces: true,
-                    delivers_early: true,
-                    marks_waits: false,
-                    knows_deliveries: true,
                     resumes: false,
                     process: Default::default(),
                 };
@@ -448,10 +444,6 @@ fn wave_of_members_shares_one_choice_of_owners() {
             topics: TopicPatterns::new(["t"].into_iter()).unwrap(),
             session: SESSION,
             stays: false,
-            announces: true,
-            delivers_early: true,
-            marks_waits: false,
-            knows_deliveries: true,
             resumes: false,
             process: Default::default(),
         };

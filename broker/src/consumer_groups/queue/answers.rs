@@ -207,17 +207,10 @@ impl WorkQueue {
         let done = settle.settled.iter().map(|(_, length)| u64::from(*length));
         self.answered += done.sum::<u64>() + settle.failed.len() as u64;
 
-        // The leader itself has chosen the delays of answers by receipt.
-        let marks_waits = checked
-            || self
-                .members
-                .get(id)
-                .is_some_and(|member| member.joining.marks_waits);
-
         let mut freed = partition.settle(id, settle);
         for failed in &settle.failed {
             if checked || partition.may_have_had(id, failed) {
-                let kind = DelayKind::of(&self.settings, failed, marks_waits);
+                let kind = DelayKind::of(&self.settings, failed);
                 freed += partition.fail(id, failed, kind, now, self.wall_start);
             }
         }

@@ -20,7 +20,7 @@ use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::notices::HolderNotice;
 use crate::consumer_groups::strategy::events::{NO_STREAM, PartitionKey};
 use crate::consumer_groups::strategy::jobs::{JobAction, JobChange, JobRefusal, StoredPosition};
-use crate::consumer_groups::strategy::members::{Member, MemberAssignment};
+use crate::consumer_groups::strategy::members::MemberAssignment;
 
 impl WorkQueue {
     pub(super) fn apply_job_change(
@@ -43,15 +43,6 @@ impl WorkQueue {
         // The notice could arrive before the record.
         if load.is_some_and(MemberLoad::is_reading) {
             return Err(JobRefusal::Undecided);
-        }
-
-        let gives_back = |Member { joining, .. }: &Member| {
-            !joining.delivers_early && joining.topics.match_topic(&partition.topic)
-        };
-        if (change.action, job.state) == (JobAction::Retry, JobState::DELAYED)
-            && self.members.all().any(gives_back)
-        {
-            return Err(JobRefusal::EarlierClient);
         }
 
         self.withdraw(now, key, change);

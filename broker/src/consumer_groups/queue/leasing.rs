@@ -209,12 +209,10 @@ impl WorkQueue {
         let limits = LeaseLimits {
             capacity: load.capacity(),
             share: (partition.shared() / shares).max(1),
-            is_idle: load.leased == 0,
-            isolates: !member.joining.announces,
             is_trial: load.demand.untried,
             one_per_key: self.fetches.contains_key(&stream),
         };
-        let Some((records, alone)) = partition.next_lease(now, limits, attempts_max) else {
+        let Some(records) = partition.next_lease(now, limits, attempts_max) else {
             if !partition.has_work(now) {
                 self.ready.remove(&key);
                 self.changed.insert(key);
@@ -233,17 +231,13 @@ impl WorkQueue {
         }
         self.last_lease += 1;
         partition.last_lease = self.last_lease;
-        load.add_lease(self.last_lease, key, records.len(), alone);
+        load.add_lease(self.last_lease, key, records.len());
 
         self.actions.push(Action::Lease(Lease {
             stream,
             assignment: assigned.number,
             partition: key,
-            suspects: if limits.isolates {
-                Vec::new()
-            } else {
-                partition.crashes.notices(&records)
-            },
+            suspects: partition.crashes.notices(&records),
             records,
             failed,
             bytes_max: load.bytes_left(),

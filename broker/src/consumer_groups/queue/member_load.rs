@@ -4,7 +4,7 @@
 //! A demand includes the records that the member holds. When some become receipt leases, it is too
 //! high until the member has learnt that from a *notice*: a `LoansAnswered` frame with failed
 //! records. So their capacity is *withheld* until the member confirms the notice, by repeating its
-//! demand. Clients up to 0.5 never do; they get it back when they ask for more, or after a time.
+//! demand, or until a time limit has passed.
 
 use std::collections::VecDeque;
 
@@ -22,10 +22,6 @@ pub(super) struct LeaseLimits {
     pub(super) capacity: u64,
     /// Its fair share of the free records, given the other members with capacity.
     pub(super) share: u64,
-    /// Whether it holds no record.
-    pub(super) is_idle: bool,
-    /// Whether the broker has to isolate suspects, because the member's client does not.
-    pub(super) isolates: bool,
     /// Whether its circuit breaker asks for a record that has not failed.
     pub(super) is_trial: bool,
     /// Whether it collects a batch, in which the later records of a key would only take up
@@ -44,8 +40,6 @@ pub(super) struct MemberLoad {
     bytes: u64,
     /// Whether records are being read for it.
     reading: bool,
-    /// Whether it holds a suspect, and so must get nothing else.
-    alone: bool,
     /// The partition of its last lease.
     pub(super) last: PartitionKey,
     /// Sequence number of its last lease.
@@ -62,7 +56,7 @@ pub(super) struct MemberLoad {
 impl MemberLoad {
     /// How many records it may get now.
     pub(super) fn capacity(&self) -> u64 {
-        if self.reading || self.alone || self.bytes >= LEASED_BYTES_MAX {
+        if self.reading || self.bytes >= LEASED_BYTES_MAX {
             0
         } else {
             let withheld: u64 = self.withheld.iter().map(|(_, records)| records).sum();
@@ -75,8 +69,6 @@ impl MemberLoad {
         if !is_fetch && demand == self.demand {
             self.confirmed = self.notices.min(self.confirmed + 1);
             self.stop_withholding(self.confirmed);
-        } else if self.confirmed == 0 && (is_fetch || demand.records > self.demand.records) {
-            self.withheld.clear();
         }
         self.demand = demand;
     }
@@ -112,13 +104,11 @@ impl MemberLoad {
         LEASED_BYTES_MAX.saturating_sub(self.bytes)
     }
 
-    /// Counts a lease whose records are about to be read. `alone`: the member must get nothing
-    /// else.
-    pub(super) fn add_lease(&mut self, lease: u64, key: PartitionKey, records: u64, alone: bool) {
+    /// Counts a lease whose records are about to be read.
+    pub(super) fn add_lease(&mut self, lease: u64, key: PartitionKey, records: u64) {
         self.leased += records;
         self.lease_count += 1;
         self.reading = true;
-        self.alone = alone;
         self.last = key;
         self.last_lease = lease;
     }
@@ -137,7 +127,6 @@ impl MemberLoad {
         self.leased = self.leased.saturating_sub(records);
         if self.leased == 0 {
             self.bytes = 0;
-            self.alone = false;
         }
     }
 }

@@ -60,12 +60,7 @@ impl WorkQueue {
                 .push_back((now + WITHHOLD_MAX, assigned.stream, number));
         }
 
-        if !notice.failures.is_empty()
-            && self
-                .members
-                .of(assigned.stream)
-                .is_some_and(|member| member.joining.knows_deliveries)
-        {
+        if !notice.failures.is_empty() {
             let records = Bounded::clipped(notice.failures.iter().copied());
             self.actions.push(Action::ReceiptsFailed {
                 stream: assigned.stream,

@@ -69,16 +69,6 @@ impl WorkQueue {
     pub(super) fn count_crashes(&mut self, now: Duration) {
         for crash in self.members.take_crashes() {
             let id = crash.member;
-            // Clients before version 0.3 announce nothing, so the broker leases them the suspects
-            // of two crashes one at a time.
-            let partitions = self.partitions.iter().filter(|_| !crash.announces);
-            let held = partitions
-                .flat_map(|(key, partition)| partition.held_by(id).map(|record| (*key, record)));
-            let running = match held.take(2).collect::<Vec<_>>().as_slice() {
-                [only] => Some(*only),
-                _ => crash.running,
-            };
-
             for (key, partition) in &mut self.partitions {
                 if crash.ends_leases {
                     for offset in partition.attached_to(id) {
@@ -86,7 +76,7 @@ impl WorkQueue {
                     }
                 }
 
-                match running {
+                match crash.running {
                     Some((of, record)) if of == *key => {
                         partition.count_crash(id, record, &self.settings, now, self.wall_start);
                         self.changed.insert(*key);

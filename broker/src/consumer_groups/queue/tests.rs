@@ -292,10 +292,6 @@ impl World {
                     topics: TopicPatterns::new(["t"].into_iter()).unwrap(),
                     session: SESSION,
                     stays: false,
-                    announces: client.id.is_multiple_of(2),
-                    delivers_early: true,
-                    marks_waits: false,
-                    knows_deliveries: true,
                     resumes: false,
                     process: Default::default(),
                 };
@@ -579,7 +575,12 @@ fn failure(((_, offset), is_parked): &(Place, bool)) -> FailedRecord {
         offset: *offset,
         attempts: 1,
         aside: *is_parked,
-        delay_ms: 700,
+        // The default backoff, or a delay that the handler has asked for.
+        delay_ms: if offset.get().is_multiple_of(2) {
+            1_000
+        } else {
+            700
+        },
         reason: Text::default(),
     }
 }

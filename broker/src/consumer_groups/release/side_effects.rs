@@ -14,7 +14,7 @@ use quorate_protocol::{
 };
 
 use crate::auth::{AccessRules, Principal};
-use crate::metadata::{ConsumerGroup, GroupDefaults};
+use crate::metadata::{ConsumerGroup, is_default_setting};
 
 /// A member's principal, and the topics and settings that it joined with.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,7 +22,6 @@ pub(crate) struct MemberProfile {
     pub(crate) principal: Principal,
     pub(crate) topics: TopicPatterns,
     pub(in crate::consumer_groups) named: Vec<GroupSetting>,
-    pub(in crate::consumer_groups) defaults: GroupDefaults,
 }
 
 impl MemberProfile {
@@ -93,7 +92,7 @@ impl MemberProfile {
                 _ => Ok(()),
             };
             let is_expected =
-                self.defaults.includes(&setting, &group.settings) || self.has_named(group, name);
+                is_default_setting(&setting, &group.settings) || self.has_named(group, name);
             (effect.is_err() || !is_expected).then(|| InheritedSetting {
                 ignored_because: Text::clipped(&effect.err().unwrap_or_default()),
                 setting,
@@ -260,7 +259,6 @@ mod tests {
             principal: Principal::named(name, &domain).unwrap(),
             topics: TopicPatterns::new([topic].into_iter()).unwrap(),
             named: texts(named),
-            defaults: GroupDefaults::LimitedWithDeadLetter,
         }
     }
 

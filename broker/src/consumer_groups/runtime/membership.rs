@@ -16,7 +16,7 @@ use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::events::{JoinRefusal, Joining, QueueEvent, StreamNumber};
-use crate::metadata::{ConsumerGroup, GroupDefaults};
+use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 use crate::partition::cursors::CURSORS_MAX;
 use crate::quotas::Throttle;
@@ -28,10 +28,6 @@ const SESSION_MAX: Duration = Duration::from_secs(60 * 60);
 /// What a member's connection says about it. [`Joining`] describes the fields.
 #[derive(Debug)]
 pub(crate) struct MemberClient {
-    pub(crate) announces: bool,
-    pub(crate) delivers_early: bool,
-    pub(crate) knows_deliveries: bool,
-    pub(crate) marks_waits: bool,
     pub(crate) resumes: bool,
     pub(crate) process: MemberProcess,
 }
@@ -71,15 +67,13 @@ impl ConsumerGroups {
         principal: &Principal,
         params: &GroupParams,
         join: &GroupJoin,
-        client: &MemberClient,
     ) -> Result<Arc<ConsumerGroup>, GroupError> {
         session_timeout(params)?;
         topics_of(join)?;
 
         let metadata = &self.shared.parts.metadata;
-        let defaults = GroupDefaults::of_client(client.knows_deliveries);
         Ok(metadata
-            .find_or_create_group(params.group.as_str(), &join.settings, principal, defaults)
+            .consumer_group(params.group.as_str(), &join.settings, principal)
             .await?)
     }
 
@@ -95,7 +89,6 @@ impl ConsumerGroups {
     ) -> Result<Membership, GroupError> {
         let session = session_timeout(params)?;
         let topics = topics_of(join)?;
-        let defaults = GroupDefaults::of_client(client.knows_deliveries);
         if group.settings.order != GroupOrder::Partition {
             self.refuse_compacted(&topics)?;
         }
@@ -106,7 +99,6 @@ impl ConsumerGroups {
             principal: principal.clone(),
             topics: topics.clone(),
             named: join.settings.to_vec(),
-            defaults,
         };
         let profile = self.shared.member_history.lock().add(group.id, profile);
         let joining = Box::new(Joining {
@@ -117,10 +109,6 @@ impl ConsumerGroups {
             topics,
             session,
             stays: params.stays,
-            announces: client.announces,
-            delivers_early: client.delivers_early,
-            knows_deliveries: client.knows_deliveries,
-            marks_waits: client.marks_waits,
             resumes: client.resumes,
             process: client.process,
         });

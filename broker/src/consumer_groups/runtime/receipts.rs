@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_protocol::internal::levels::CURSOR_DETAILS_LEVEL;
 use quorate_protocol::{
     AnswerDeliveries, Bounded, DeliveriesAnswered, ErrorCode, GroupOrder, HoldMode, LeasesAnswered,
-    LoansSettled, SettleLoans, Text, TopicPatterns,
+    LoansSettled, Text, TopicPatterns,
 };
 use tokio::sync::oneshot;
 
@@ -15,7 +15,6 @@ use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::events::{DeadLetterWriter, ReceiptAnswers, UnusedAnswers};
-use crate::metadata::GroupDefaults;
 use crate::partition::cursors::GroupCursor;
 
 /// Maximum duration of a receipt lease.
@@ -29,20 +28,8 @@ fn settled(unused: Option<&UnusedAnswers>) -> LoansSettled {
 }
 
 impl ConsumerGroups {
-    /// Settles records that a member has, if this broker leads their partition.
-    ///
-    /// # Errors
-    /// There is no such group, or the log could not be written.
-    pub(crate) async fn settle_loans(
-        &self,
-        answers: SettleLoans,
-    ) -> Result<LoansSettled, GroupError> {
-        let wanted = ReceiptAnswers::new(answers, DeadLetterWriter::NextMember);
-        Ok(settled(self.take_receipts(wanted).await?.as_ref()))
-    }
-
-    /// Like [`Self::settle_loans`], but also grants receipt leases, and leaves dead letters to the
-    /// caller. `topic` is the name of the records' topic.
+    /// Settles records that a member has and grants receipt leases, if this broker leads their
+    /// partition. Leaves dead letters to the caller. `topic` is the name of the records' topic.
     ///
     /// # Errors
     /// There is no such group, the lease is too long, or the log could not be written.
@@ -78,7 +65,6 @@ impl ConsumerGroups {
             topics: TopicPatterns::new([topic].into_iter())
                 .expect("the name of a topic is a pattern"),
             named: Vec::new(),
-            defaults: GroupDefaults::LimitedWithDeadLetter,
         };
         let withholds = || {
             caller

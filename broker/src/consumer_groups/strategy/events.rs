@@ -191,6 +191,7 @@ pub(crate) struct ReceiptAnswers {
 
 impl ReceiptAnswers {
     /// Answers that ask for no lease.
+    #[cfg(test)]
     pub(crate) const fn new(answers: SettleLoans, dead_letters: DeadLetterWriter) -> Self {
         Self {
             answers,
@@ -215,7 +216,7 @@ impl ReceiptAnswers {
 /// Who publishes the dead letter of a record that was failed or rejected by receipt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeadLetterWriter {
-    /// The member that gets the record next. Clients of version 0.2 rely on this.
+    /// The member that gets the record next. It does so after an attempt without an answer.
     NextMember,
     /// The caller, which then answers again.
     Caller,
@@ -318,16 +319,6 @@ pub(crate) struct Joining {
     /// Whether the member keeps its partitions for the session timeout after it has closed its
     /// stream.
     pub(crate) stays: bool,
-    /// Whether the member announces records and understands Suspects frames, as clients do since
-    /// version 0.3.
-    pub(crate) announces: bool,
-    /// Whether it delivers a delayed record that was retried and understands Backoffs frames, as
-    /// clients do since version 0.6.
-    pub(crate) delivers_early: bool,
-    /// Whether it can number its deliveries, as clients can since version 0.7.
-    pub(crate) knows_deliveries: bool,
-    /// Whether it reports no requested delay that equals a backoff, as clients since version 0.9.
-    pub(crate) marks_waits: bool,
     /// Whether it passes its records to a worker that continues them after a lost connection.
     pub(crate) resumes: bool,
     pub(crate) process: MemberProcess,

@@ -133,6 +133,4 @@ pub(crate) enum JobRefusal {
     Done,
     /// It is to be parked, but its running attempt may still succeed.
     Running,
-    /// It is delayed, and a member would give it back until its delivery time.
-    EarlierClient,
 }

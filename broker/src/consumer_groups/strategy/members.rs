@@ -36,8 +36,6 @@ pub(crate) struct Crash {
     pub(crate) member: MemberId,
     /// The record that it had announced as the only one in progress.
     pub(crate) running: Option<(PartitionKey, LentRecord)>,
-    /// See [`Joining::announces`].
-    pub(crate) announces: bool,
     /// Whether it has lost a worker that does not continue its jobs.
     pub(crate) ends_leases: bool,
 }
@@ -47,7 +45,6 @@ impl Member {
         (self.aborted || !self.finished).then_some(Crash {
             member: self.joining.member,
             running: self.running,
-            announces: self.joining.announces,
             ends_leases: self.aborted && !self.joining.resumes,
         })
     }
@@ -388,10 +385,6 @@ mod tests {
                 topics: TopicPatterns::default(),
                 session: Duration::from_secs(2),
                 stays: false,
-                announces: true,
-                delivers_early: true,
-                marks_waits: false,
-                knows_deliveries: true,
                 resumes: false,
                 process: Default::default(),
             };

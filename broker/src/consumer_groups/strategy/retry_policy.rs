@@ -22,16 +22,12 @@ pub(crate) enum DelayKind {
 }
 
 impl DelayKind {
-    /// `marks_waits`: the sender reports no requested delay that equals a backoff.
-    pub(crate) fn of(settings: &GroupSettings, failed: &FailedRecord, marks_waits: bool) -> Self {
+    pub(crate) fn of(settings: &GroupSettings, failed: &FailedRecord) -> Self {
         let first = Duration::from_millis(settings.retry_backoff_ms);
         if failed.aside || failed.delay_ms == 0 {
             Self::Fixed
-        } else if marks_waits && is_backoff(first, failed.delay_ms) {
+        } else if is_backoff(first, failed.delay_ms) {
             Self::Backoff(first)
-        } else if failed.delay_ms == millis(retry_wait(first, failed.attempts)) {
-            // The handler of an earlier client may have asked for exactly this time.
-            Self::Fixed
         } else {
             Self::Wait
         }
@@ -117,8 +113,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delay_of_an_earlier_client_is_never_shortened() {
-        let kinds = |delay_ms| {
+    fn delay_shows_whether_the_attempt_has_failed() {
+        let kind = |delay_ms| {
             let third = FailedRecord {
                 offset: Offset::ZERO,
                 attempts: 3,
@@ -126,13 +122,12 @@ mod tests {
                 delay_ms,
                 reason: Text::default(),
             };
-            [true, false].map(|marks| DelayKind::of(&GroupSettings::default(), &third, marks))
+            DelayKind::of(&GroupSettings::default(), &third)
         };
         let backoff = DelayKind::Backoff(Duration::from_secs(1));
 
-        assert_eq!(kinds(4_000), [backoff, DelayKind::Fixed]);
-        assert_eq!(kinds(1_000), [backoff, DelayKind::Wait]);
-        assert_eq!(kinds(4_001), [DelayKind::Wait; 2]);
-        assert_eq!(kinds(0), [DelayKind::Fixed; 2]);
+        assert_eq!([kind(4_000), kind(1_000)], [backoff; 2]);
+        assert_eq!(kind(4_001), DelayKind::Wait);
+        assert_eq!(kind(0), DelayKind::Fixed);
     }
 }

@@ -36,29 +36,20 @@ impl Metadata {
         })
     }
 
-    /// Lets a broker check that it could start again. `changed` is false if its version cannot do
-    /// that.
+    /// Lets a broker check that it could start again.
     pub(in crate::metadata) async fn check_start(
         &self,
         broker: BrokerId,
     ) -> Result<ClusterChanged, MetadataError> {
-        // To clients, `INVALID_ARGUMENT` means that this broker does not know the request.
         let name = self.name_of(broker, ErrorCode::PRECONDITION_FAILED)?;
-        let (changed, detail) = match self.ask_with_check(broker, Op::PEER_CHECK_START).await {
-            Ok(()) => (true, format!("{name} could start again")),
-            Err(error) if error.code == ErrorCode::UNKNOWN_FRAME => (
-                false,
-                format!("{name} runs an earlier version, which cannot check"),
-            ),
-            Err(error) => {
-                return Err(MetadataError::new(
-                    error.code,
-                    format!("{name}: {}", error.detail),
-                ));
-            }
-        };
-        let detail = Text::clipped(&detail);
-        Ok(ClusterChanged { changed, detail })
+        let checked = self.ask_with_check(broker, Op::PEER_CHECK_START).await;
+        checked
+            .map_err(|error| MetadataError::new(error.code, format!("{name}: {}", error.detail)))?;
+
+        Ok(ClusterChanged {
+            changed: true,
+            detail: Text::clipped(&format!("{name} could start again")),
+        })
     }
 
     /// Sends a request to another broker, which first checks that it could restart. If the target

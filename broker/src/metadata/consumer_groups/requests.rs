@@ -11,7 +11,7 @@ use quorate_protocol::{
 };
 
 use crate::auth::Principal;
-use crate::metadata::consumer_groups::defaults::GroupDefaults;
+use crate::metadata::consumer_groups::defaults::with_defaults;
 use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::consumer_groups::state::{
     ConsumerGroup, GroupCommand, LastUses, unknown_group,
@@ -75,24 +75,10 @@ impl Metadata {
         expected: &[GroupSetting],
         by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
-        let defaults = GroupDefaults::LimitedWithDeadLetter;
-        self.find_or_create_group(name, expected, by, defaults)
-            .await
-    }
-
-    /// [`Self::consumer_group`] for a client of any version.
-    pub(crate) async fn find_or_create_group(
-        &self,
-        name: &str,
-        expected: &[GroupSetting],
-        by: &Principal,
-        defaults: GroupDefaults,
-    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
         self.require_feature_level(GROUPS_LEVEL).await?;
         check_name(name)?;
-        let settings = defaults
-            .with(expected)
-            .map_err(|error| MetadataError::invalid(error.to_string()))?;
+        let settings =
+            with_defaults(expected).map_err(|error| MetadataError::invalid(error.to_string()))?;
 
         let known = self.topology().consumer_group(name).cloned();
         let group = match known {
@@ -147,13 +133,11 @@ impl Metadata {
         &self,
         wanted: &SetGroup,
         by: &Principal,
-        defaults: GroupDefaults,
     ) -> Result<GroupSet, MetadataError> {
         let name = wanted.name.as_str();
         let before = self.topology().consumer_group(name).cloned();
         let after = if wanted.create {
-            self.find_or_create_group(name, &wanted.settings, by, defaults)
-                .await?
+            self.consumer_group(name, &wanted.settings, by).await?
         } else {
             self.alter_consumer_group(name, &wanted.settings, by)
                 .await?

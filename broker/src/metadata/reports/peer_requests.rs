@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::{
     Blob, Body, Bounded, BrokerId, ErrorCode, Op, PeerAlarms, PeerConsumers, PeerDelayed,
-    PeerExpired, PeerExpiredReply, PeerFacts, PeerForward, PeerForwarded, PeerJoined, PeerMember,
-    PeerRanges, PeerStart, PeerStatus, PeerTransfer, Text,
+    PeerExpired, PeerFacts, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges,
+    PeerStart, PeerStatus, PeerTransfer, Text,
 };
 use tokio::sync::watch;
 
@@ -89,7 +89,6 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_TRANSFER => handler.handle_transfer(&body),
                 Op::PEER_CHECK_COPY => copy_check::answer(handler.leaders.registry(), &body)
                     .map_err(|error| refusal(ErrorCode::MALFORMED, error.to_string())),
-                Op::PEER_EXPIRED => handler.handle_expired(&body),
                 Op::PEER_RETENTION => handler.handle_retention(&body).await,
                 Op::PEER_RANGES => handler.handle_ranges(&body),
                 Op::PEER_FOLLOWED => handler.handle_followed(&body),
@@ -173,14 +172,6 @@ impl PeerRequestHandler {
             refusal(ErrorCode::NOT_LEADER, detail)
         })?;
         Ok(reply.to_bytes())
-    }
-
-    fn handle_expired(&self, body: &[u8]) -> Result<Bytes, PeerError> {
-        let request = PeerExpired::from_bytes(body).map_err(|error| malformed(&error))?;
-        let registry = self.leaders.registry();
-        let now = self.clock.now_micros();
-        let bytes = registry.expired_bytes(&request, now);
-        Ok(PeerExpiredReply { bytes }.to_bytes())
     }
 
     async fn handle_retention(&self, body: &[u8]) -> Result<Bytes, PeerError> {

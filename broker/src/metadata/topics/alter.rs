@@ -265,7 +265,7 @@ impl Metadata {
         describe_deletions(&request, &answered, topic.partitions.len())
     }
 
-    /// The answers of the leaders, one for each partition. A broker of version 0.3 gives none.
+    /// The answers of the leaders, one for each partition.
     async fn expiring_records(&self, request: &PeerExpired) -> Vec<ExpiringRecords> {
         let now = self.shared.clock.now_micros();
         let registry = self.registry();
@@ -336,7 +336,7 @@ fn describe_deletions(
     let unknown = partitions.saturating_sub(answered.len());
     if unknown > 0 {
         effects.push(format!(
-            "deletes an unknown number of records in {}: there is no leader, or it did not answer, or it runs a version before 0.4",
+            "deletes an unknown number of records in {}: there is no leader, or it did not answer",
             counted(unknown, "partition")
         ));
     }

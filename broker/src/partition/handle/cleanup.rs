@@ -171,17 +171,6 @@ impl Partition {
         }
     }
 
-    /// The bytes of the segments that retention would remove at once under other settings.
-    pub(crate) fn expired_bytes(&self, settings: &TopicSettings, now_micros: u64) -> u64 {
-        if self.is_compacted() || self.is_read_only() {
-            return 0;
-        }
-        let segments = self.shared.group.reader().segments();
-        let (end, _) =
-            retention::preview(&segments, now_micros, settings, self.spec().segment_bytes);
-        retention::bytes_between(&segments, Offset::ZERO, end)
-    }
-
     /// The records that readers would lose under other retention limits.
     pub(crate) async fn expiring_records(
         &self,

@@ -57,10 +57,6 @@ pub(crate) struct SessionParams {
     pub(crate) library: Box<str>,
     /// The largest batch the client accepts, in bytes.
     pub(crate) batch_bytes_max: u32,
-    /// The optional features that both sides have.
-    pub(crate) features: u64,
-    /// Whether the client knows the version of replies that has tagged fields.
-    pub(crate) knows_tagged_fields: bool,
     /// When the connection ends.
     pub(crate) lifetime: Lifetime,
     /// The membership of the broker whose gateway the client is.
@@ -200,16 +196,6 @@ impl Session {
             }
             None => std::future::pending().await,
         }
-    }
-
-    /// Whether the client has an optional feature.
-    pub(crate) fn has_feature(&self, feature: u64) -> bool {
-        self.params.features & feature != 0
-    }
-
-    /// Whether replies to the client may have tagged fields.
-    pub(crate) fn knows_tagged_fields(&self) -> bool {
-        self.params.knows_tagged_fields
     }
 
     /// Waits for the next stream that the client opens. Cancel-safe.

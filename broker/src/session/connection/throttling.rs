@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::FEATURE_QUOTAS;
-
 use crate::auth::Role;
 use crate::quotas::{Delay, Direction, Throttle};
 use crate::session::connection::Session;
@@ -54,9 +52,7 @@ impl Session {
     pub(crate) fn throttle(&self, direction: Direction) -> Throttle {
         let is_counted = self.connection().principal().role() == Role::Broker;
         let principal = (!is_counted).then(|| self.identity());
-        let notifies = self.has_feature(FEATURE_QUOTAS);
-        Throttle::new(self.service().quotas(), principal, direction, notifies)
-            .counted_in(&self.waits)
+        Throttle::new(self.service().quotas(), principal, direction, true).counted_in(&self.waits)
     }
 
     /// Waits until the quota admits `bytes`, and notifies the client of the delay. Returns false if

@@ -7,11 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::internal::levels::STORED_LEASES_LEVEL;
 use quorate_protocol::{
-    Access, Announce, Capacity, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode,
-    FEATURE_CALLERS, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_JOBS, FEATURE_WAITS,
-    FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind,
-    Limits, MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission,
-    Ping, Pong, ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text, WorkerResumed,
+    Access, Announce, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode, FRAME_HEADER_LEN,
+    Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind, Limits,
+    MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission, Ping, Pong,
+    ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text, WorkerResumed,
 };
 use tokio::sync::mpsc;
 
@@ -84,7 +83,7 @@ pub(crate) async fn serve(
     let process = client.process.clone();
     // Boxed, so that an idle member does not keep the memory of joining.
     let joining = Box::pin(async {
-        let group = admitted_group(session, &params, &join, &client).await?;
+        let group = admitted_group(session, &params, &join).await?;
         let joining = groups.join(group, session.identity(), (&params, &join), client, frames);
         Ok(joining.await?)
     });
@@ -116,10 +115,9 @@ async fn admitted_group(
     session: &Session,
     params: &GroupParams,
     join: &GroupJoin,
-    client: &MemberClient,
 ) -> Result<Arc<ConsumerGroup>, Refusal> {
     let groups = session.service().consumer_groups();
-    let finding = groups.group_to_join(session.identity(), params, join, client);
+    let finding = groups.group_to_join(session.identity(), params, join);
     let group = finding.await?;
 
     let check = || async {
@@ -146,10 +144,6 @@ async fn receive_join(
     stream: &mut Stream,
 ) -> Result<Option<(MemberClient, GroupJoin)>, StreamError> {
     let mut client = MemberClient {
-        announces: session.has_feature(FEATURE_FAILING_JOBS),
-        delivers_early: session.has_feature(FEATURE_JOBS),
-        knows_deliveries: session.has_feature(FEATURE_DELIVERIES),
-        marks_waits: session.has_feature(FEATURE_WAITS),
         resumes: false,
         process: session.member_process(""),
     };
@@ -227,7 +221,7 @@ fn side_effects<'a>(
     deletes.chain(letters.map(|topic| ("dead_letter", Access::to(Permission::Publish).on(topic))))
 }
 
-/// Rewrites each frame with the group's settings to those in effect for this member.
+/// Puts what this member inherits before each frame with the group's settings.
 fn adapt_settings(session: &Session, name: &str, membership: &Membership, frames: &mut [Bytes]) {
     let kind_of = |frame: &Bytes| {
         Some(
@@ -256,16 +250,10 @@ fn adapt_settings(session: &Session, name: &str, membership: &Membership, frames
                 used.note(&member.principal, access.permission, access.topic);
             }
         }
-        let mut settings = group.settings.clone();
-        let mut adapted = Vec::new();
-        if session.has_feature(FEATURE_CALLERS) {
-            adapted.extend_from_slice(&inherited.to_frame());
-        } else if inherited.withholds_dead_letters {
-            settings.dead_letter = Text::default();
-        }
-        let settings = settings.to_texts();
-        adapted.extend_from_slice(&GroupJoined { settings }.to_frame());
-        *frame = adapted.into();
+        let settings = group.settings.to_texts();
+        *frame = [inherited.to_frame(), GroupJoined { settings }.to_frame()]
+            .concat()
+            .into();
     }
 }
 
@@ -338,15 +326,6 @@ async fn take(
         Kind::SETTLE => {
             let settle = Settle::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.settle(settle).await)
-        }
-        Kind::CAPACITY => {
-            let Capacity { records } = Capacity::decode_frame(&frame.header, &frame.body)?;
-            Ok(membership
-                .set_demand(Demand {
-                    records,
-                    ..Demand::default()
-                })
-                .await)
         }
         Kind::DEMAND => {
             let demand = Demand::decode_frame(&frame.header, &frame.body)?;

@@ -9,11 +9,8 @@ use std::time::Duration;
 use quorate_net::memory::MemoryPermit;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_FIRST_BATCH, FEATURE_JOBS,
-    FEATURE_MEMBER_STATE, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, FEATURE_WAITS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message,
-    ReplicaId, TaggedReply, Text,
+    ClusterIdentity, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, Hello, HelloAck,
+    HelloReject, HybridTime, Limits, Message, REQUIRED_FEATURES, ReplicaId, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -158,18 +155,7 @@ fn negotiate(
         hello,
         BrokerOffer {
             cluster: service.cluster(),
-            features: FEATURE_PATTERNS
-                | FEATURE_FAILING_JOBS
-                | FEATURE_FETCH
-                | FEATURE_JOBS
-                | FEATURE_DELIVERIES
-                | FEATURE_MEMBER_STATE
-                | FEATURE_WAITS
-                | FEATURE_FIRST_BATCH
-                | FEATURE_CALLERS
-                | FEATURE_QUOTAS
-                | FEATURE_SPOOLS
-                | FEATURE_RETENTION_COUNTS
+            features: REQUIRED_FEATURES
                 | service
                     .topology()
                     .cluster_id()
@@ -260,10 +246,6 @@ async fn accept(
         client_id: hello.client_name.as_str().into(),
         library: hello.sdk.as_str().into(),
         batch_bytes_max,
-        features: agreement.features,
-        knows_tagged_fields: agreement
-            .kinds
-            .contains(&(TaggedReply::KIND, TaggedReply::VERSION)),
         lifetime,
         membership,
     };

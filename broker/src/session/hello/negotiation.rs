@@ -1,6 +1,9 @@
 //! Negotiates version, features, frame kinds and batch size from a client's Hello. No I/O.
 
-use quorate_protocol::{Bounded, ErrorCode, Hello, HelloReject, Kind, PROTOCOL_VERSION, Text};
+use quorate_protocol::{
+    Bounded, ErrorCode, Hello, HelloReject, Kind, OLDEST_RELEASE, PROTOCOL_VERSION,
+    REQUIRED_FEATURES, Text,
+};
 
 /// The smallest `max_frame` that a client may state, in bytes.
 const BATCH_BYTES_MIN: u32 = 64 * 1024;
@@ -52,7 +55,7 @@ pub(super) struct Agreement {
 pub(super) struct BrokerOffer<'a> {
     /// The name of the cluster.
     pub(super) cluster: &'a str,
-    /// The optional features of this broker, as a bit set.
+    /// The features of this broker, as a bit set.
     pub(super) features: u64,
     /// The largest batch that this broker accepts, in bytes.
     pub(super) batch_bytes_max: u32,
@@ -64,6 +67,13 @@ pub(super) fn negotiate(hello: &Hello, own: BrokerOffer<'_>) -> Result<Agreement
     if !(oldest..=newest).contains(&PROTOCOL_VERSION) {
         let text = format!(
             "this broker speaks protocol version {PROTOCOL_VERSION}, the client {oldest} to {newest}"
+        );
+        return Err(reject(ErrorCode::UNSUPPORTED_VERSION, &text));
+    }
+    if hello.features & REQUIRED_FEATURES != REQUIRED_FEATURES {
+        let text = format!(
+            "the client is older than version {OLDEST_RELEASE}: upgrade its library or command to \
+             {OLDEST_RELEASE} or later"
         );
         return Err(reject(ErrorCode::UNSUPPORTED_VERSION, &text));
     }
@@ -108,13 +118,13 @@ pub(super) fn reject(code: ErrorCode, text: &str) -> HelloReject {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::InstanceId;
+    use quorate_protocol::{FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, InstanceId};
 
     use super::*;
 
     const OWN: BrokerOffer<'_> = BrokerOffer {
         cluster: "prod",
-        features: 6,
+        features: REQUIRED_FEATURES | FEATURE_CLUSTER_ID,
         batch_bytes_max: 1 << 20,
     };
 
@@ -122,7 +132,7 @@ mod tests {
         Hello {
             min_version: 1,
             max_version: 1,
-            features: 3,
+            features: REQUIRED_FEATURES | FEATURE_CERTIFICATES,
             sdk: Text::clipped("test"),
             client_name: Text::clipped("test"),
             instance_id: InstanceId::new(1),
@@ -140,7 +150,7 @@ mod tests {
     fn older_version_of_each_common_kind_is_chosen() {
         let agreed = negotiate(&hello(), OWN).expect("agreement");
         assert_eq!(agreed.kinds.to_vec(), [(Kind::PUBLISH, 1), (Kind::ACKS, 1)]);
-        assert_eq!(agreed.features, 2);
+        assert_eq!(agreed.features, REQUIRED_FEATURES);
         assert_eq!(agreed.batch_bytes_max, 1 << 20);
     }
 
@@ -160,6 +170,22 @@ mod tests {
             ..hello()
         };
         assert!(negotiate(&newer, OWN).is_ok());
+    }
+
+    #[test]
+    fn client_that_lacks_a_required_feature_is_told_to_upgrade() {
+        let bits = (0..u64::BITS).map(|position| 1 << position);
+        for bit in bits.filter(|bit| REQUIRED_FEATURES & bit != 0) {
+            let older = Hello {
+                features: !bit,
+                ..hello()
+            };
+
+            let refusal = negotiate(&older, OWN).expect_err("a refusal");
+
+            assert_eq!(refusal.code, ErrorCode::UNSUPPORTED_VERSION);
+            assert!(refusal.text.as_str().contains("upgrade its library"));
+        }
     }
 
     #[test]

@@ -37,9 +37,9 @@ use quorate_net::memory::Purpose;
 use quorate_net::waits::{WaitCause, WaitScope};
 use quorate_protocol::internal::{BATCHES_IN_FLIGHT_MAX, millis_u32};
 use quorate_protocol::{
-    AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, FEATURE_QUOTAS, Kind, Message, Nack,
-    PUBLISH_HEADER_LEN, ProduceParams, PublishHeader, Rewind, Sequence, StorageMode, StreamAccept,
-    StreamOpen, Text, Throttled,
+    AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, Kind, Message, Nack, PUBLISH_HEADER_LEN,
+    ProduceParams, PublishHeader, Rewind, Sequence, StorageMode, StreamAccept, StreamOpen, Text,
+    Throttled,
 };
 
 use crate::auth::Permission;
@@ -562,7 +562,7 @@ impl ProduceStream<'_> {
             {
                 self.refuse(now, &overdue);
             }
-        } else if is_delayed && self.session.has_feature(FEATURE_QUOTAS) {
+        } else if is_delayed {
             let notice = Throttled {
                 quota: Text::default(),
                 rate: 0,

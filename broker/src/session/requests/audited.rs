@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Access, ChangeAccessRules, ChangeBalancing, ClientRequest, ClusterChange, ClusterChangeKind,
-    GroupChangeKind, OpEffect, PartitionId, Start, StartPosition, Text, rpc,
+    OpEffect, PartitionId, Start, StartPosition, Text, rpc,
 };
 
 use crate::audit::AuditedAction;
@@ -32,9 +32,7 @@ fn is_change(request: &ClientRequest) -> bool {
         ClientRequest::ClusterChange(wanted, _) => wanted.dry_run,
         ClientRequest::ChangeAccessRules(wanted, _) => wanted.dry_run,
         ClientRequest::TryAccessRules(wanted, _) => wanted.change.dry_run,
-        ClientRequest::ChangeRevocation(wanted, _) | ClientRequest::Revoke(wanted, _) => {
-            wanted.dry_run
-        }
+        ClientRequest::Revoke(wanted, _) => wanted.dry_run,
         _ => false,
     };
     request.spec().effect == OpEffect::Change && !is_dry_run
@@ -67,7 +65,7 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
         ClientRequest::ChangeAccessRules(wanted, _) => *detail = rules(wanted),
         ClientRequest::TryAccessRules(wanted, _) => *detail = rules(&wanted.change),
         ClientRequest::EndAccessTrial(wanted, _) if wanted.keep => "access.keep".clone_into(name),
-        ClientRequest::ChangeRevocation(wanted, _) | ClientRequest::Revoke(wanted, _) => {
+        ClientRequest::Revoke(wanted, _) => {
             match (wanted.undo, wanted.ban) {
                 (true, _) => "certificate.accept".clone_into(name),
                 (false, true) => "certificate.ban".clone_into(name),
@@ -104,9 +102,6 @@ fn describe_group(request: &ClientRequest, action: &mut AuditedAction) {
     match request {
         ClientRequest::ChangeGroup(wanted, _) => {
             *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase();
-            if wanted.kind == GroupChangeKind::RESET {
-                *detail = position(wanted.topic.as_str(), None, wanted.start);
-            }
         }
         ClientRequest::SurveyGroup(wanted, _) if wanted.for_change => {
             rpc::CHANGE_GROUP.spec.audit_name.clone_into(name);

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use quorate_protocol::internal::levels::REPLAY_LEVEL;
-use quorate_protocol::{
-    Bounded, ChangeGroup, GroupChanged, GroupMoved, MoveCounts, MoveGroup, MovedPosition, Start,
-};
+use quorate_protocol::{Bounded, GroupMoved, MoveCounts, MoveGroup, MovedPosition, Start};
 
 use crate::consumer_groups::MoveKind;
 use crate::session::requests::group_rights::{
@@ -52,26 +50,6 @@ pub(super) async fn execute(
     result?;
     let positions = Bounded::clipped(moved);
     Ok(GroupMoved { positions })
-}
-
-/// The reset of a client before version 0.6.
-pub(super) async fn reset_without_counts(
-    running: &Running<'_>,
-    wanted: &ChangeGroup,
-) -> Result<GroupChanged, Refusal> {
-    let wanted = MoveGroup {
-        name: wanted.name.clone(),
-        topic: wanted.topic.clone(),
-        partition: None,
-        start: wanted.start,
-        dry_run: wanted.dry_run,
-    };
-    let moved = execute(running, &wanted, MoveKind::Reset).await?.positions;
-    Ok(GroupChanged {
-        changed: moved.iter().any(|(at, _)| at.from != at.to),
-        positions: Bounded::clipped(moved.into_iter().map(|(at, _)| at)),
-        redriven: 0,
-    })
 }
 
 /// The counts come first, because the history shortens a long text.

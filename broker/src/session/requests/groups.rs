@@ -2,17 +2,15 @@
 
 use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
-    Access, AnswerDeliveries, AnswerLeases, AsideList, Body, Bounded, ChangeGroup, ChangeJob,
+    Access, AnswerDeliveries, AnswerLeases, Body, Bounded, ChangeGroup, ChangeJob,
     CountRemovedJobs, DefinedGroups, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode,
-    FEATURE_DELIVERIES, GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers,
-    GroupSet, GroupStatuses, GroupSurvey, GroupWork, HoldMode, JobChanged, JobDetails, JobList,
-    LeasesAnswered, ListAside, ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled,
-    MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup, SettleLoans,
-    SurveyGroup, TaggedReply, TopicName,
+    GroupChangeKind, GroupChanged, GroupList, GroupMembers, GroupSet, GroupStatuses, GroupSurvey,
+    GroupWork, HoldMode, JobChanged, JobDetails, LeasesAnswered, ListGroupMembers, ListGroups,
+    ListJobs, ListParked, MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup,
+    SettleLoans, SurveyGroup, TaggedReply, TopicName,
 };
 
 use crate::consumer_groups::JobAction;
-use crate::metadata::GroupDefaults;
 use crate::session::connection::Session;
 use crate::session::requests::group_rights::{
     admit, check_set, check_skipping, check_whole_group, groups, viewer, viewer_of,
@@ -20,9 +18,8 @@ use crate::session::requests::group_rights::{
 use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 
-/// `fit`: the page may end early, so that it fits a frame.
-pub(super) async fn list(session: &Session, wanted: &ListGroups, fit: bool) -> GroupList {
-    groups(session).list(wanted, fit, &viewer(session)).await
+pub(super) async fn list(session: &Session, wanted: &ListGroups) -> GroupList {
+    groups(session).list(wanted, &viewer(session)).await
 }
 
 /// Adds the last use and the status of each group to a reply with a list of groups.
@@ -65,14 +62,6 @@ pub(super) fn add_status(session: &Session, wanted: &DescribeGroup, reply: &mut 
     }
 }
 
-pub(super) async fn describe(
-    session: &Session,
-    wanted: &DescribeGroup,
-) -> Result<GroupDescription, Refusal> {
-    let viewer = viewer_of(session, &wanted.name).await?;
-    Ok(groups(session).describe(wanted, &viewer).await?)
-}
-
 pub(super) async fn work(session: &Session, wanted: &DescribeGroup) -> Result<GroupWork, Refusal> {
     let viewer = viewer_of(session, &wanted.name).await?;
     Ok(groups(session).describe_work(wanted, &viewer).await?)
@@ -102,15 +91,6 @@ pub(super) async fn processes(
 ) -> Result<MemberProcesses, Refusal> {
     let viewer = viewer_of(session, &wanted.name).await?;
     Ok(groups(session).list_processes(wanted, &viewer).await?)
-}
-
-/// The list for a client of version 0.6, which has only one field for what may be missing.
-pub(super) async fn jobs(session: &Session, wanted: &ListJobs) -> Result<JobList, Refusal> {
-    let JobDetails {
-        mut list, unread, ..
-    } = job_details(session, wanted).await?;
-    list.loading = list.loading.or(unread);
-    Ok(list)
 }
 
 pub(super) async fn job_details(
@@ -166,14 +146,6 @@ pub(super) fn record_of(wanted: &ChangeJob) -> String {
     )
 }
 
-pub(super) async fn parked_offsets(
-    session: &Session,
-    wanted: &ListAside,
-) -> Result<AsideList, Refusal> {
-    let viewer = viewer_of(session, &wanted.name).await?;
-    Ok(groups(session).list_parked_offsets(wanted.clone(), &viewer)?)
-}
-
 pub(super) async fn parked(session: &Session, wanted: &ListParked) -> Result<ParkedList, Refusal> {
     let viewer = viewer_of(session, &wanted.name).await?;
     Ok(groups(session).list_parked(wanted, &viewer)?)
@@ -214,10 +186,9 @@ pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<Grou
     let (session, request) = (running.session, running.number);
     check_set(session, wanted).await?;
 
-    let defaults = GroupDefaults::of_client(session.has_feature(FEATURE_DELIVERIES));
     let set = running
         .metadata
-        .create_or_alter_group(wanted, session.identity(), defaults)
+        .create_or_alter_group(wanted, session.identity())
         .await?;
     if wanted.create {
         admit(session, groups(session).group(wanted.name.as_str())?).await?;
@@ -264,14 +235,6 @@ fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, 
     let change = Access::to(Permission::ManageGroup).in_group(wanted.group.as_str());
     session.check(change.on(topic.name.as_str()))?;
     Ok(topic.name.as_str().to_owned())
-}
-
-pub(super) async fn settle_loans(
-    session: &Session,
-    wanted: &SettleLoans,
-) -> Result<LoansSettled, Refusal> {
-    topic_of_receipts(session, wanted)?;
-    Ok(groups(session).settle_loans(wanted.clone()).await?)
 }
 
 pub(super) async fn answer_leases(

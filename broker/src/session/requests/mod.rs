@@ -60,7 +60,7 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
     let outcome = run(&session, request, &wanted, &mean_waits).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
-    if tagged.reply.code.is_ok() && session.knows_tagged_fields() {
+    if tagged.reply.code.is_ok() {
         add_fields(&session, &wanted, &mut tagged);
         if let ClientRequest::ListJobDetails(wanted, _) = &*wanted {
             Box::pin(groups::add_job_retries(&session, wanted, &mut tagged)).await;
@@ -290,7 +290,7 @@ fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal
     use ClientRequest as R;
     let is_forbidden = match request {
         // A new topic would take the name that the failback needs.
-        R::CreateTopic(..) | R::SettleLoans(..) | R::FindSpool(..) => true,
+        R::CreateTopic(..) | R::FindSpool(..) => true,
         R::ChangeGroup(change, _) => change.kind != GroupChangeKind::DELETE && !change.dry_run,
         R::DropParked(parked, _) => !parked.dry_run,
         // This cluster does not learn what the other one revokes, and the other one would accept
@@ -326,21 +326,14 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ListDefinedGroups(r, rpc) => rpc.reply(&at.metadata.defined_groups(r.after.as_str())),
         R::RestoreGroup(r, rpc) => rpc.reply(&at.metadata.restore_group(r).await?),
         R::RestoreRevocation(r, rpc) => rpc.reply(&at.metadata.restore_revocation(r).await?),
-        R::ListGroups(r, rpc) => rpc.reply(&groups::list(session, r, false).await),
-        R::ListGroupPage(r, rpc) => rpc.reply(&groups::list(session, r, true).await),
-        R::DescribeGroup(r, rpc) => rpc.reply(&groups::describe(session, r).await?),
+        R::ListGroupPage(r, rpc) => rpc.reply(&groups::list(session, r).await),
         R::DescribeGroupWork(r, rpc) => rpc.reply(&groups::work(session, r).await?),
         R::ListGroupMembers(r, rpc) => rpc.reply(&groups::members(session, r).await?),
-        R::ListAside(r, rpc) => rpc.reply(&groups::parked_offsets(session, r).await?),
         R::ListParked(r, rpc) => rpc.reply(&groups::parked(session, r).await?),
         R::SurveyGroup(r, rpc) => rpc.reply(&groups::survey(session, r).await?),
-        R::ChangeGroup(r, rpc) if r.kind == GroupChangeKind::RESET => {
-            rpc.reply(&group_moves::reset_without_counts(at, r).await?)
-        }
         R::ChangeGroup(r, rpc) => rpc.reply(&groups::change(at, r).await?),
         R::SetGroup(r, rpc) => rpc.reply(&groups::set(at, r).await?),
         R::DropParked(r, rpc) => rpc.reply(&groups::drop_parked(at, r).await?),
-        R::SettleLoans(r, rpc) => rpc.reply(&groups::settle_loans(session, r).await?),
         R::AnswerLeases(r, rpc) => rpc.reply(&groups::answer_leases(session, r).await?),
         R::InitProducer(r, rpc) => rpc.reply(&cluster::init_producer(session, r).await?),
         R::ClusterStatus(r, rpc) => rpc.reply(&cluster::status(session, r).await?),
@@ -358,7 +351,6 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ShowAccessTrial(r, rpc) => rpc.reply(&access::show_trial(session, *r)),
         R::ListUsedAccess(r, rpc) => rpc.reply(&access::list_used(session, r)),
         R::TestAccess(r, rpc) => rpc.reply(&access::test(session, r)?),
-        R::ChangeRevocation(r, rpc) => rpc.reply(&access::revoke(at, r).await?.revocation),
         R::Revoke(r, rpc) => rpc.reply(&access::revoke(at, r).await?),
         R::ListRevocations(r, rpc) => rpc.reply(&access::list_revocations(session, r)),
         R::ChangeQuota(r, rpc) => rpc.reply(&quotas::change(at, r).await?),
@@ -394,7 +386,6 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::AwaitEpoch(r, rpc) => rpc.reply(&at.metadata.await_epoch(*r).await),
         R::CountRemovedJobs(r, rpc) => rpc.reply(&groups::removed_jobs(session, r).await?),
         R::ListJobDetails(r, rpc) => rpc.reply(&groups::job_details(session, r).await?),
-        R::ListJobs(r, rpc) => rpc.reply(&groups::jobs(session, r).await?),
         R::RetryJob(r, rpc) => rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?),
         R::ParkJob(r, rpc) => rpc.reply(&groups::change_job(at, r, JobAction::Park).await?),
         R::FinishJob(r, rpc) => rpc.reply(&groups::change_job(at, r, JobAction::Finish).await?),

@@ -25,8 +25,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     runtime::run(async {
         let listed = settings.with_client(async |client| {
             let rules = client.admin().access_rules().await?.rules;
-            // A broker of an earlier version has no trials.
-            Ok((rules, client.admin().access_trial().await.ok().flatten()))
+            Ok((rules, client.admin().access_trial().await?))
         });
         let (rules, trial): (Vec<AccessRule>, _) = listed.await?;
         if arguments.toml {

@@ -17,13 +17,11 @@ pub(crate) struct OpenCluster {
 }
 
 impl OpenCluster {
-    /// `None` if the cluster is closed, this client may not read the rules, or the broker runs
-    /// version 0.1, which has no access rules.
+    /// `None` if the cluster is closed, or this client may not read the rules.
     pub(crate) async fn find(admin: &Admin) -> Result<Option<Self>, Failure> {
-        let unreadable = [ErrorCode::AUTHORIZATION_FAILED, ErrorCode::INVALID_ARGUMENT];
         match admin.access_rules().await {
             Ok(rules) => Ok(Self::of(&rules.rules)),
-            Err(error) if unreadable.contains(&error.code()) => Ok(None),
+            Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

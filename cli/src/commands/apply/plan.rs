@@ -221,10 +221,6 @@ impl<'a> ChangeChecker<'a> {
             .get("order")
             .is_some_and(|order| order != "partition");
         for name in group.added_topics() {
-            self.client.admin().check_group_topics().map_err(|error| {
-                Failure::from(error).with_help("remove `topics`, or upgrade the brokers")
-            })?;
-
             let is_named =
                 |topic: &&Definition| topic.kind == DefinitionKind::Topic && topic.name == name;
             let listed = self.listed.get(&(DefinitionKind::Topic, name.to_owned()));

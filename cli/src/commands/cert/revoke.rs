@@ -161,12 +161,6 @@ fn print_tokens(report: &RevocationReport, dry_run: bool, output: &Output) -> Re
              quorate cert token --withdraw {id}"
         ))?;
     }
-    if report.left_open.is_none() {
-        output.remark(
-            "the broker runs an earlier version, which does not withdraw join tokens",
-            "quorate cert token --list shows them, and quorate cert token --withdraw ID withdraws one",
-        );
-    }
     output.flush()?;
     if principal.starts_with("admin/") {
         output.note(format_args!(

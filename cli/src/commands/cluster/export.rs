@@ -36,11 +36,7 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     let is_administrator = own_principal(client).await?.role() == Role::Admin;
     let mut definitions = present::topics(client).await?;
 
-    let (mut listed, lacks_positions) = groups(&admin, is_administrator, output).await?;
-    // The file must be one that these brokers, and the command of their version, accept.
-    if admin.check_group_topics().is_err() {
-        listed.iter_mut().for_each(|group| group.topics.clear());
-    }
+    let (listed, lacks_positions) = groups(&admin, is_administrator, output).await?;
 
     let groups =
         stream::iter(&listed).map(|group| present::group(&admin, &group.name, &group.topics));

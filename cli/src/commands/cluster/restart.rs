@@ -20,7 +20,6 @@ use crate::process::{clock, runtime};
 /// the replica status may still be from the previous process, and the uptime cannot show another
 /// restart.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
-const UNCHECKED: &str = "it, or the broker that forwarded the request, runs an earlier version";
 
 /// Arguments of `cluster restart`.
 #[derive(Debug, clap::Args)]
@@ -63,7 +62,7 @@ struct DryRun<'a> {
 struct StartCheck<'a> {
     id: u16,
     broker: &'a str,
-    /// `passed`, `failed` or `not_possible`.
+    /// `passed` or `failed`.
     check: &'static str,
     detail: String,
 }
@@ -120,8 +119,7 @@ async fn dry_run(
     let mut checks = Vec::new();
     for broker in brokers {
         let (check, detail) = match client.admin().check_broker_start(broker.id).await {
-            Ok(true) => ("passed", "it could start again".to_owned()),
-            Ok(false) => ("not_possible", UNCHECKED.to_owned()),
+            Ok(_) => ("passed", "it could start again".to_owned()),
             Err(error) => ("failed", error.to_string()),
         };
         let id = broker.id.get();
@@ -145,7 +143,7 @@ async fn dry_run(
             vec![
                 number.to_string(),
                 planned.broker.to_owned(),
-                planned.check.replace('_', " "),
+                planned.check.to_owned(),
                 planned.detail.clone(),
             ]
         });
@@ -213,13 +211,6 @@ async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Fa
         .check_broker_start(broker.id)
         .await
         .map_err(with_advice)?;
-    if !checked {
-        let message = format!("cannot check whether {name} could start again: {UNCHECKED}");
-        output.remark(
-            &message,
-            "if it stays down, run `quorate serve --check` on its machine",
-        );
-    }
     let began = clock::now();
     match admin.restart_broker(broker.id).await {
         // A tunnel through this broker's gateway may end before the answer has passed. The uptime

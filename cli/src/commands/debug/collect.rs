@@ -115,10 +115,7 @@ async fn of_broker(admin: &Admin, id: BrokerId, name: &str) -> Result<BundleCont
         Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Err(error.into()),
         Err(error) => {
             report.add_missing(None, error.to_string());
-            // A broker of an earlier version still has a status.
-            if error.code() != ErrorCode::UNSUPPORTED_VERSION {
-                return Ok(report.content);
-            }
+            return Ok(report.content);
         }
     }
     match admin.cluster_status_at(id).await {

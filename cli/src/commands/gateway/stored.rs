@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorate::Client;
 use quorate::admin::{Admin, GatewayTokenKind, NewGatewayToken};
-use quorate::{Client, ErrorCode};
 
 use crate::client::settings;
 use crate::failure::{Exit, Failure};
@@ -39,21 +39,6 @@ pub(super) async fn create(
     let (secret, hash) = made.map_err(|error| Failure::system("cannot create a token", &error))?;
     let created = admin
         .create_gateway_token(kind, principal, &hash, ttl)
-        .await;
-    let created = created.map_err(|error| if is_too_old(&error) {
-        Failure::from(error).with_help(
-            "upgrade all brokers and run `quorate cluster finalize`; until then use --tokens-file, or --login-dir and --url",
-        )
-    } else {
-        Failure::from(error)
-    })?;
+        .await?;
     Ok((secret, created))
-}
-
-fn is_too_old(error: &quorate::Error) -> bool {
-    [
-        ErrorCode::FEATURE_NOT_FINALIZED,
-        ErrorCode::UNSUPPORTED_VERSION,
-    ]
-    .contains(&error.code())
 }

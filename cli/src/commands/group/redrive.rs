@@ -18,7 +18,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     /// Publish each of the group's dead letters once to its original topic, with its original
-    /// result id. Other groups skip the copy, but plain subscribers, members older than 0.7 and all
+    /// result id. Other groups skip the copy, but plain subscribers and all
     /// groups of a compacted topic get it too. The topic quorate.redrives.DEAD_LETTER_TOPIC records
     /// which dead letters were moved. One whose key has changed in a compacted topic is skipped
     #[arg(long, conflicts_with = "topic")]
@@ -68,7 +68,7 @@ async fn redrive(
     let records = settings.with_client(work).await?;
     if arguments.dead_letters && records > 0 {
         output.remark(
-            "other groups skip the copies, but plain subscribers, members or gateways older than 0.7 and all groups of a compacted topic get them too",
+            "other groups skip the copies, but plain subscribers and all groups of a compacted topic get them too",
             "such a reader can recognise a copy by its header quorate-redrive",
         );
     }

@@ -119,8 +119,7 @@ pub(super) fn replay(
 
 /// A reset is meant to skip messages. It also gives up the parked and delayed ones among them.
 fn may_forget_jobs(view: &GroupMoveView) -> bool {
-    view.counts
-        .is_none_or(|counts| counts.forgotten_parked > 0 || counts.forgotten_delayed > 0)
+    view.counts.forgotten_parked > 0 || view.counts.forgotten_delayed > 0
 }
 
 /// Warns if work is given up.
@@ -129,7 +128,8 @@ fn warn(subject: &str, view: &GroupMoveView, output: &Output) {
         return;
     }
     let mut effects = view.warnings.clone();
-    if let Some(counts) = view.counts.filter(|counts| counts.repeated > 0) {
+    let counts = view.counts;
+    if counts.repeated > 0 {
         let bound = if counts.upper_bounds { "up to " } else { "" };
         effects.push(format!(
             "repeats {bound}{}",
@@ -148,11 +148,8 @@ fn print(view: &GroupMoveView, output: &Output) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let rows = view.positions.iter().map(|moved| {
-        let cell = |count: fn(&ResetCountsView) -> u64| match &moved.counts {
-            None => "?".to_owned(),
-            Some(counts) if counts.upper_bounds => format!("<={}", count(counts)),
-            Some(counts) => count(counts).to_string(),
-        };
+        let bound = if moved.counts.upper_bounds { "<=" } else { "" };
+        let cell = |count: fn(&ResetCountsView) -> u64| format!("{bound}{}", count(&moved.counts));
         vec![
             format!("{}/{}", moved.topic, moved.partition),
             moved.from.to_string(),

@@ -124,8 +124,8 @@ impl FaultPlan {
         }
     }
 
-    pub(super) fn step(&mut self, slow_links: bool) -> FaultStep {
-        if slow_links && self.brokers > 1 && self.random.below(SLOW_LINK_ONE_IN) == 0 {
+    pub(super) fn step(&mut self) -> FaultStep {
+        if self.brokers > 1 && self.random.below(SLOW_LINK_ONE_IN) == 0 {
             return self.slow_step();
         }
         let mut faults = vec![self.fault()];
@@ -221,7 +221,7 @@ mod tests {
 
     fn steps(seed: u64, brokers: u16) -> Vec<FaultStep> {
         let mut plan = FaultPlan::new(seed, brokers, 0);
-        (0..500).map(|_| plan.step(true)).collect()
+        (0..500).map(|_| plan.step()).collect()
     }
 
     #[test]
@@ -229,7 +229,7 @@ mod tests {
         for (load, least) in [(LOAD_MIN - 1, 2 * LOAD_MIN), (3_000_000, 6_000_000)] {
             let mut plan = FaultPlan::new(5, 3, load);
             let mut kinds = BTreeSet::new();
-            for step in (0..500).map(|_| plan.step(true)) {
+            for step in (0..500).map(|_| plan.step()) {
                 let Some(link) = step.slow_link else { continue };
                 assert!((least..least * 3 / 2).contains(&link.bytes_per_second));
                 let name = format!("broker-{}", link.broker);
@@ -238,7 +238,6 @@ mod tests {
             }
             let all = [None, Some("kill"), Some("partition"), Some("restart")];
             assert_eq!(kinds, all.into());
-            assert!((0..500).all(|_| plan.step(false).slow_link.is_none()));
         }
     }
 

@@ -195,9 +195,6 @@ async fn run_rounds(
         broker.forget_crashes();
     }
     local::start(&mut runner.injector.brokers).await?;
-    if program.is_some() {
-        runner.gateways.learn_other_version().await?;
-    }
 
     let text = format!(
         "{} started; seed {}",

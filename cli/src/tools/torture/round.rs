@@ -25,7 +25,7 @@ use crate::tools::torture::handlings::HandledCounts;
 use crate::tools::torture::http::gateways::Gateways;
 use crate::tools::torture::http::subscribers::{EVENT_SUBSCRIBER, SOCKET_SUBSCRIBER};
 use crate::tools::torture::http::{publishers, subscribers};
-use crate::tools::torture::jobs::{TestQueues, remove_known_faults};
+use crate::tools::torture::jobs::TestQueues;
 use crate::tools::torture::members::{MEMBERS, TestGroup};
 use crate::tools::torture::other_version::{OTHER_SUBSCRIBER, OtherVersion, VersionPart};
 use crate::tools::torture::planned::{PlannedStep, PlannedWork, any_broker};
@@ -81,7 +81,6 @@ pub(super) struct RoundRunner<'a> {
 struct RoundClients {
     producers: ClientTasks,
     consumers: ClientTasks,
-    /// Another version may support neither of these.
     group: Option<TestGroup>,
     queues: Option<TestQueues>,
 }
@@ -136,16 +135,10 @@ impl<'a> RoundRunner<'a> {
         let before = std::mem::replace(&mut self.part, part);
         if self.other.is_some() && part == VersionPart::Finalized && before != part {
             retry(client.admin().finalize()).await?;
-            self.gateways.forget_other_version();
             let text = "the cluster uses the features of this version";
             self.steps.step("finalized", text)?;
         }
         Ok(())
-    }
-
-    /// Whether all brokers run this version, and use its features.
-    fn is_one_version(&self) -> bool {
-        self.other.is_none() || self.part == VersionPart::Finalized
     }
 
     /// Restarts one broker whose version is not the one of this part; returns whether there was
@@ -236,19 +229,15 @@ impl<'a> RoundRunner<'a> {
             tasks.spawn(other.clone().subscribe(topic.clone()));
         }
 
-        if self.is_one_version() {
-            let calm = clients.producers.stop.subscribe();
-            let group = TestGroup::new(number, layout, calm, self.arguments.planned);
-            for member in 0..MEMBERS {
-                tasks.spawn(group.clone().work(topic.clone(), seed ^ (member << 32)));
-            }
-            clients.group = Some(group);
+        let calm = clients.producers.stop.subscribe();
+        let group = TestGroup::new(number, layout, calm, self.arguments.planned);
+        for member in 0..MEMBERS {
+            tasks.spawn(group.clone().work(topic.clone(), seed ^ (member << 32)));
         }
+        clients.group = Some(group);
 
-        if self.gateways.has_route("/v1/groups/{name}/take") {
-            let starting = TestQueues::start(topic, self.arguments, layout, &self.gateways);
-            clients.queues = Some(starting.await?);
-        }
+        let starting = TestQueues::start(topic, self.arguments, layout, &self.gateways);
+        clients.queues = Some(starting.await?);
         Ok(())
     }
 
@@ -283,13 +272,6 @@ impl<'a> RoundRunner<'a> {
         clients.producers.finish().await?;
         if let Some(queues) = clients.queues {
             self.job_verdicts = queues.check().await?;
-        }
-        // With `--broker-program`, the other version is the one under test.
-        if self.other.is_some() && self.gateways.may_be_before_0_7() {
-            for fault in remove_known_faults(&mut self.job_verdicts) {
-                let text = format!("known fault of versions before 0.7: {fault}");
-                self.steps.step("known_fault", &text)?;
-            }
         }
 
         self.wait_until_complete(topic).await?;
@@ -392,8 +374,7 @@ impl<'a> RoundRunner<'a> {
         topic: &TestTopic,
         time: Duration,
     ) -> Result<(), Failure> {
-        // The other version may have no balancer.
-        if self.is_one_version() && self.arguments.brokers > 1 {
+        if self.arguments.brokers > 1 {
             self.moving = Some(MovingTopic::create(topic, self.arguments.brokers).await?);
         }
 
@@ -431,8 +412,7 @@ impl<'a> RoundRunner<'a> {
     /// Injects the next faults of the plan and undoes them. Returns the time during which all
     /// brokers were down, if they were.
     async fn run_step(&mut self, topic: &TestTopic) -> Result<Option<Range<Duration>>, Failure> {
-        // Versions up to 0.4 may never catch up over a slow link.
-        let step = self.plan.step(self.is_one_version());
+        let step = self.plan.step();
         let since = clock::since_boot();
         if let Some(link) = step.slow_link {
             let text = format!("{link}, until it has caught up");

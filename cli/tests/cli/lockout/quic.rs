@@ -10,6 +10,7 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use quorate_protocol::internal::FieldWriter;
 use quorate_protocol::*;
+use quorate_protocol::{AnswerLeases, LeasesAnswered, REQUIRED_FEATURES};
 use quorate_tests::eventually;
 use rustls::ClientConfig;
 
@@ -141,7 +142,7 @@ impl QuicVisit {
         let hello = Hello {
             min_version: 1,
             max_version: 1,
-            features: 0,
+            features: REQUIRED_FEATURES,
             sdk: Text::clipped("raw"),
             client_name: Text::clipped(&holder.name()),
             instance_id: InstanceId::new(site.number().into()),
@@ -279,7 +280,7 @@ impl QuicVisit {
     /// Extends the lease of the first attempt at the topic's first record.
     async fn extend(&mut self, site: &Site, holder: &Holder) -> Verdict {
         let (offset, attempt) = (Offset::new(0), 1);
-        let wanted = SettleLoans {
+        let answers = SettleLoans {
             group: Text::clipped(&holder.name()),
             member: holder.receipt["r1-".len()..][..36].parse().unwrap(),
             topic: site.topic,
@@ -288,8 +289,16 @@ impl QuicVisit {
             failed: Bounded::empty(),
             extended: Bounded::clipped([LentRecord { offset, attempt }]),
         };
-        let reply = self.request(Op::SETTLE_LOANS, &wanted).await?;
-        let settled = LoansSettled::from_bytes(reply.body.as_bytes()).unwrap();
+        let wanted = AnswerLeases {
+            answers,
+            held: Bounded::empty(),
+            hold_ms: 0,
+            park: false,
+        };
+        let reply = self.request(Op::ANSWER_LEASES, &wanted).await?;
+        let settled = LeasesAnswered::from_bytes(reply.body.as_bytes())
+            .unwrap()
+            .settled;
         match (settled.decided, settled.lost.is_empty()) {
             (true, true) => Ok(()),
             (true, false) => Err(Obstacle::Refused("the receipt is lost".to_owned())),

@@ -8,7 +8,6 @@ use std::pin::Pin;
 
 use quorate_protocol::{GroupSet, GroupSetting, GroupSettings, Outcome, SetGroup, rpc};
 
-use crate::admin::revocations::is_unknown_request;
 use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::config::Options;
 use crate::error::{Error, Result};
@@ -90,7 +89,7 @@ impl ConfigureGroup {
 
     /// Adds an existing topic to those that the group consumes. The group gets a position at its
     /// `from` in each partition where it has none. From then on it has a lag and holds back
-    /// `release`, also without members. Needs brokers of version 0.7.
+    /// `release`, also without members.
     ///
     /// The settings are stored first, and stay if a topic cannot be added.
     pub fn topic(mut self, name: &str) -> Self {
@@ -117,7 +116,7 @@ impl ConfigureGroup {
         )
     }
 
-    /// Checks the rights for the change, unless the broker is older than version 0.6.
+    /// Checks the rights for the change.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -126,10 +125,10 @@ impl ConfigureGroup {
     #[doc(hidden)]
     pub async fn check_rights(&self) -> Result<()> {
         let request = self.request()?;
-        match self.admin.ask(rpc::CHECK_GROUP_RIGHTS, &request).await {
-            Err(error) if is_unknown_request(&error) => Ok(()),
-            checked => checked.map(drop),
-        }
+        self.admin
+            .ask(rpc::CHECK_GROUP_RIGHTS, &request)
+            .await
+            .map(drop)
     }
 
     fn request(&self) -> Result<SetGroup> {

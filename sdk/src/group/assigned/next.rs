@@ -64,18 +64,14 @@ impl Assigned {
         self.state.lock().guard.is_confirming()
     }
 
-    /// Whether a record that is due in `wait` must be returned to its work queue. Brokers of
-    /// version 0.2 send records before they are due.
+    /// Whether a record that is due in `wait` must be returned to its work queue.
     fn is_too_early(&self, delivered: &Delivered, wait: Duration) -> bool {
         let mut state = self.state.lock();
         // An operator can retry a record before its time.
         let is_retried = state
             .kept(delivered)
             .is_some_and(|owned| owned.progress.is_retried(delivered.record.offset));
-        let broker = state.kept(delivered).map(|owned| owned.broker);
-        let session = broker.and_then(|broker| state.brokers.get(&broker));
-        let keeps_time = session.is_some_and(|session| session.knows_failing_jobs);
-        state.is_work_queue() && (!keeps_time || (wait > CLOCK_MARGIN && !is_retried))
+        state.is_work_queue() && wait > CLOCK_MARGIN && !is_retried
     }
 
     /// The next record, of the partition whose turn it is.
@@ -103,15 +99,7 @@ impl Assigned {
 
         let mut retry_at = None;
         if state.breaker.is_open() {
-            let can_choose = !state.is_work_queue()
-                || state
-                    .brokers
-                    .values()
-                    .any(|broker| broker.knows_failing_jobs);
-            match state
-                .breaker
-                .trial(now, can_choose && state.rules.attempts_max != 1)
-            {
+            match state.breaker.trial(now, state.rules.attempts_max != 1) {
                 Trial::Pause(until) => return NextDelivery::Wait(Some(until)),
                 Trial::Untried(until) => retry_at = Some(until),
                 Trial::Any => {}

@@ -170,13 +170,8 @@ impl Assigned {
         state.prefetch_for_polling(now);
     }
 
-    /// The request of the current round, if it is due for this broker. A broker without
-    /// `knows_fetch` gets only the demand.
-    pub(in crate::group) fn take_fetch(
-        &self,
-        broker: BrokerId,
-        knows_fetch: bool,
-    ) -> Option<Fetch> {
+    /// The request of the current round, if it is due for this broker.
+    pub(in crate::group) fn take_fetch(&self, broker: BrokerId) -> Option<Fetch> {
         let mut state = self.state.lock();
         // Until the broker has the answers, their records count against the demand.
         let mut owned = state.partitions.values();
@@ -187,18 +182,9 @@ impl Assigned {
         }
         state.last_request += 1;
         let request = state.last_request;
-        let session = state.brokers.get_mut(&broker)?;
-        if knows_fetch {
-            session.fetch.sent(request);
-        } else {
-            let now = self.core.clock.monotonic();
-            session.fetch.sent_to_old_broker(now, session.rtt);
-        }
+        state.brokers.get_mut(&broker)?.fetch.sent(request);
         drop(state);
-        if !knows_fetch {
-            // The caller has to set its timer.
-            self.signals.wake();
-        }
+
         let demand = self.demand(broker);
         Some(Fetch { request, demand })
     }

@@ -5,10 +5,6 @@ use std::time::Duration;
 
 /// How long a batch waits for the brokers.
 pub(super) const ROUND_TIME_MAX: Duration = Duration::from_secs(2);
-/// A broker of version 0.3 does not answer. It gets this long, and a few round trips, for its
-/// leases.
-const OLD_BROKER_TIME: Duration = Duration::from_millis(25);
-const OLD_BROKER_ROUND_TRIPS: u32 = 4;
 
 /// What the application has asked for.
 #[derive(Debug, Default)]
@@ -71,8 +67,6 @@ enum FetchStep {
     Due,
     /// With the number of the request.
     Sent(u64),
-    /// The broker does not answer, and has until this time.
-    Timed(Duration),
 }
 
 impl BrokerFetch {
@@ -89,12 +83,6 @@ impl BrokerFetch {
 
     pub(super) fn sent(&mut self, request: u64) {
         self.step = FetchStep::Sent(request);
-    }
-
-    /// A demand was sent to a broker that does not answer it.
-    pub(super) fn sent_to_old_broker(&mut self, now: Duration, rtt: Duration) {
-        self.step = FetchStep::Timed(now + OLD_BROKER_TIME + rtt * OLD_BROKER_ROUND_TRIPS);
-        self.is_absent = false;
     }
 
     /// The broker has answered a request. Returns whether it was that of the round.
@@ -119,7 +107,6 @@ impl BrokerFetch {
     pub(super) fn awaited(&mut self, now: Duration, until: Duration) -> Option<Duration> {
         match self.step {
             FetchStep::Idle => None,
-            FetchStep::Timed(end) => Some(end.min(until)).filter(|end| now < *end),
             FetchStep::Due | FetchStep::Sent(_) => {
                 self.is_absent |= now >= until;
                 (!self.is_absent).then_some(until)
@@ -159,15 +146,5 @@ mod tests {
         assert_eq!(broker.awaited(NOW, NOW + ROUND_TIME_MAX), None);
         broker.connect();
         assert!(broker.is_due() && broker.awaited(NOW, NOW + ROUND_TIME_MAX).is_some());
-    }
-
-    #[test]
-    fn old_broker_gets_a_fixed_time() {
-        let mut broker = BrokerFetch::default();
-        broker.begin();
-        broker.sent_to_old_broker(NOW, Duration::ZERO);
-        let (end, until) = (NOW + OLD_BROKER_TIME, NOW + ROUND_TIME_MAX);
-        assert_eq!(broker.awaited(NOW, until), Some(end));
-        assert_eq!(broker.awaited(end, until), None);
     }
 }

@@ -12,12 +12,12 @@ use quorate_protocol::{BrokerId, LentRecord, MemberId, Offset, PartitionId, Topi
 /// Its text form can be sent to the process that does the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoanReceipt {
-    /// The id of the delivery, or below feature level 7 that of its member.
+    /// The id of the delivery, or that of its member in a receipt from before feature level 7.
     pub(in crate::group) id: MemberId,
     pub(in crate::group) topic: TopicId,
     pub(in crate::group) partition: PartitionId,
     pub(in crate::group) record: LentRecord,
-    /// The broker that has leased the record. Only clients up to version 0.6 use it.
+    /// The broker that has leased the record. Only a part of the text, whose form users store.
     pub(in crate::group) broker: BrokerId,
 }
 

@@ -1,14 +1,13 @@
 //! Sends the answers for records of one partition to its current leader.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use quorate_protocol::{
-    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Generation, HoldMode,
-    LeasesAnswered, ListTopics, Outcome, SettleLoans, Text, rpc,
+    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Outcome, SettleLoans,
+    Text, rpc,
 };
 
-use crate::connection::{Link, Rejected};
+use crate::connection::Rejected;
 use crate::core::{Core, Hedging};
 use crate::error::{Error, Result};
 use crate::routing::leadership::LeaderAttempts;
@@ -76,7 +75,10 @@ async fn ask_until_decided(
             let asking = async {
                 let link = core.pool.connection_to(leader).await?;
                 may_be_stored = true;
-                Ok(ask_broker(core, &link, request).await?)
+                let limit = core.options.client.request_timeout;
+                Ok(core
+                    .request(&link, rpc::ANSWER_DELIVERIES, request, limit)
+                    .await?)
             };
             core.while_leader_unchanged(partition, leader, asking).await
         };
@@ -110,27 +112,6 @@ async fn look_up_topic(core: &Core, answers: &SettleLoans) -> Result<String> {
 }
 
 async fn ask_for_name(core: &Core, answers: &SettleLoans) -> Result<Text<128>> {
-    if !core.pool.any_in_time().await?.knows_failing_jobs {
-        let list = core
-            .ask(
-                rpc::LIST_TOPICS,
-                &ListTopics { internal: true },
-                Hedging::IfLate,
-            )
-            .await?;
-        let topic = list
-            .topics
-            .into_iter()
-            .find(|topic| topic.id == answers.topic);
-        let deleted = || {
-            Error::new(
-                ErrorCode::UNKNOWN_TOPIC,
-                "the topic of these receipts was deleted",
-            )
-        };
-        return Ok(topic.ok_or_else(deleted)?.name);
-    }
-
     // Every broker names the topic in its reply, also to a request without answers.
     let empty = AnswerLeases {
         answers: SettleLoans {
@@ -147,49 +128,4 @@ async fn ask_for_name(core: &Core, answers: &SettleLoans) -> Result<Text<128>> {
         .ask(rpc::ANSWER_LEASES, &empty, Hedging::IfLate)
         .await?
         .topic)
-}
-
-/// Sends the request in the form that the broker knows. While the cluster has an older broker, no
-/// receipt has a number.
-async fn ask_broker(
-    core: &Core,
-    link: &Link,
-    request: &AnswerDeliveries,
-) -> Result<DeliveriesAnswered> {
-    let limit = core.options.client.request_timeout;
-    if link.knows_deliveries {
-        let mut request = Cow::Borrowed(request);
-        if request.mode == HoldMode::TAKE_SEVERAL && !link.knows_member_state {
-            request.to_mut().mode = HoldMode::TAKE;
-        }
-        return core
-            .request(link, rpc::ANSWER_DELIVERIES, &*request, limit)
-            .await;
-    }
-
-    let mut older = request.leases.clone();
-    if request.mode == HoldMode::KEEP {
-        // A broker before version 0.7 would take the records from their member.
-        older.held = Bounded::empty();
-    }
-
-    let leases = if link.knows_failing_jobs {
-        core.request(link, rpc::ANSWER_LEASES, &older, limit)
-            .await?
-    } else {
-        // This broker predates leases, and leaves dead letters to the next member.
-        LeasesAnswered {
-            settled: core
-                .request(link, rpc::SETTLE_LOANS, &older.answers, limit)
-                .await?,
-            topic: Text::default(),
-            dead_letter: Text::default(),
-            generation: Generation::default(),
-            to_copy: Bounded::empty(),
-        }
-    };
-    Ok(DeliveriesAnswered {
-        leases,
-        finished: Bounded::empty(),
-    })
 }

@@ -149,27 +149,13 @@ impl QueuePartition {
         wall_start: Duration,
     ) {
         let failed = after_silence(settings, record, reason);
-        let kind = DelayKind::of(settings, &failed, true);
+        let kind = DelayKind::of(settings, &failed);
         self.count_failure(&failed, kind, now, wall_start);
     }
 
     pub(super) fn park(&mut self, offset: Offset) {
         self.settle_range(offset, offset.next());
         self.parked.insert(offset, offset.next());
-    }
-
-    /// The records that a member holds, each with its attempt number.
-    pub(crate) fn held_by(&self, id: MemberId) -> impl Iterator<Item = LentRecord> {
-        let held = self
-            .members
-            .get(&id)
-            .into_iter()
-            .flat_map(|leases| leases.held.iter());
-        let offsets = held.flat_map(|(from, to)| (from.get()..to.get()).map(Offset::new));
-        offsets.map(|offset| LentRecord {
-            offset,
-            attempt: self.failed.attempts(offset) + 1,
-        })
     }
 
     /// Marks all records of a crashed member as suspects.

@@ -156,30 +156,26 @@ impl FreeRecords {
         }
     }
 
-    /// Chooses untried records of a range. Also returns whether the member must hold nothing else,
-    /// which is the case for the records in `alone`.
+    /// Chooses untried records of a range.
     pub(super) fn next_untried(
         &mut self,
         range: Range<Offset>,
         failed: &FailedAttempts,
-        alone: &RangeSet,
         limits: LeaseLimits,
-    ) -> Option<(RangeSet, bool)> {
+    ) -> Option<RangeSet> {
         let from = range.start;
         let below = range.end;
         let limits = LeaseLimits {
             capacity: limits.capacity.min(failed.lease_records_max()),
             ..limits
         };
-        let none = RangeSet::default();
         let skipped = failed.tried();
-        let alone = if limits.isolates { alone } else { &none };
 
-        let (leased, alone) = match &mut self.keys {
-            Some(keys) => keys.next_lease(from, &self.records, skipped, alone, limits),
-            None => self.oldest(from, below, skipped, alone, limits),
+        let leased = match &mut self.keys {
+            Some(keys) => keys.next_lease(from, &self.records, skipped, limits),
+            None => self.oldest(from, below, skipped, limits),
         };
-        (!leased.is_empty()).then_some((leased, alone))
+        (!leased.is_empty()).then_some(leased)
     }
 
     /// The last record before `below` that may be leased and is not `skipped`.
@@ -203,9 +199,8 @@ impl FreeRecords {
         mut at: Offset,
         below: Offset,
         skipped: &RangeSet,
-        alone: &RangeSet,
         limits: LeaseLimits,
-    ) -> (RangeSet, bool) {
+    ) -> RangeSet {
         let most = limits.capacity.min(limits.share);
         let mut leased = RangeSet::default();
         let mut ranges = 0;
@@ -214,25 +209,16 @@ impl FreeRecords {
                 break;
             };
             let to = to.min(from.checked_add(most - leased.len()).unwrap_or(to));
-            let stops = [skipped, alone].map(|set| set.within(from, to).next());
-            at = stops
-                .into_iter()
-                .flatten()
-                .fold(to, |to, (stop, _)| to.min(stop));
+            at = skipped.within(from, to).next().map_or(to, |(stop, _)| stop);
             if at > from {
                 leased.insert(from, at);
                 ranges += 1;
-            } else if skipped.contains(from) {
+            } else {
                 at = skipped.end_of(from);
                 self.untried.remove(from, at);
-            } else if limits.is_idle && leased.is_empty() {
-                leased.insert(from, from.next());
-                return (leased, true);
-            } else {
-                at = alone.end_of(from);
             }
         }
-        (leased, false)
+        leased
     }
 }
 
@@ -246,8 +232,6 @@ mod tests {
     const LIMITS: LeaseLimits = LeaseLimits {
         capacity: 5_000,
         share: 5_000,
-        is_idle: true,
-        isolates: true,
         is_trial: false,
         one_per_key: false,
     };
@@ -264,13 +248,8 @@ mod tests {
     #[test]
     fn scattered_records_share_a_lease() {
         let mut free = free((0..200).step_by(2));
-        let lease = free.next_untried(
-            ALL,
-            &FailedAttempts::default(),
-            &RangeSet::default(),
-            LIMITS,
-        );
-        assert_eq!(lease, Some((free.all().clone(), false)));
+        let lease = free.next_untried(ALL, &FailedAttempts::default(), LIMITS);
+        assert_eq!(lease, Some(free.all().clone()));
     }
 
     #[test]
@@ -279,9 +258,7 @@ mod tests {
         for offset in (0..3_000).map(Offset::new) {
             failed.add(offset, FailureHistory::default(), Duration::ZERO);
         }
-        let (leased, _) = free(0..3_000)
-            .next_untried(ALL, &failed, &RangeSet::default(), LIMITS)
-            .unwrap();
+        let leased = free(0..3_000).next_untried(ALL, &failed, LIMITS).unwrap();
         let listed = leased.iter().flat_map(|(from, to)| failed.listed(from, to));
         assert_eq!(u64::try_from(listed.count()), Ok(leased.len()));
     }
@@ -296,28 +273,10 @@ mod tests {
         let mut free = free(0..10);
 
         let newest = free.newest(ALL.end, failed.tried());
-        let (oldest, _) = free
-            .next_untried(ALL, &failed, &RangeSet::default(), LIMITS)
-            .unwrap();
+        let oldest = free.next_untried(ALL, &failed, LIMITS).unwrap();
 
         assert_eq!(newest, Some(Offset::new(7)));
         assert_eq!(oldest.first(), Some(Offset::new(2)));
         assert_eq!((oldest.len(), free.untried()), (5, 5));
-    }
-
-    #[test]
-    fn record_that_kills_members_is_leased_alone() {
-        let (failed, deadly) = (FailedAttempts::default(), Offset::new(4));
-        let suspects = RangeSet::from_iter([(deadly, deadly.next())]);
-        let mut free = free(0..10);
-        let (others, alone) = free.next_untried(ALL, &failed, &suspects, LIMITS).unwrap();
-        assert_eq!(
-            (others.len(), others.contains(deadly), alone),
-            (9, false, false)
-        );
-        let (one, alone) = free
-            .next_untried(deadly..ALL.end, &failed, &suspects, LIMITS)
-            .unwrap();
-        assert_eq!((one.len(), one.contains(deadly), alone), (1, true, true));
     }
 }

@@ -227,20 +227,18 @@ impl KeyOrder {
             .rfind(|offset| is_wanted(*offset))
     }
 
-    /// Chooses the next lease from `from` on, leaving out `skipped`. Also returns whether the
-    /// member must hold nothing else, because the record is in `alone`.
+    /// Chooses the next lease from `from` on, leaving out `skipped`.
     pub(super) fn next_lease(
         &mut self,
         from: Offset,
         free: &RangeSet,
         skipped: &RangeSet,
-        alone: &RangeSet,
         limits: LeaseLimits,
-    ) -> (RangeSet, bool) {
+    ) -> RangeSet {
         let capacity = limits.capacity.min(LEASE_RECORDS_MAX);
         let mut leased = RangeSet::default();
         if self.first_ready(from).is_none() {
-            return (leased, false);
+            return leased;
         }
 
         let taken: BTreeSet<_> = self
@@ -261,14 +259,6 @@ impl KeyOrder {
                 self.ready.remove(&next);
                 continue;
             }
-            if alone.contains(next) {
-                if limits.is_idle && leased.is_empty() {
-                    self.ready.remove(&next);
-                    leased.insert(next, at);
-                    return (leased, true);
-                }
-                continue;
-            }
 
             self.ready.remove(&next);
             leased.insert(next, at);
@@ -279,21 +269,14 @@ impl KeyOrder {
         if !limits.one_per_key {
             for (left, first) in (1..=leased.len()).rev().zip(firsts) {
                 let most = (capacity - leased.len()).div_ceil(left).min(RUN_MAX - 1);
-                self.add_run(first, free, alone, most, &mut leased);
+                self.add_run(first, free, most, &mut leased);
             }
         }
-        (leased, false)
+        leased
     }
 
     /// Adds up to `most` records that follow `first` and have its key.
-    fn add_run(
-        &self,
-        first: Offset,
-        free: &RangeSet,
-        alone: &RangeSet,
-        most: u64,
-        leased: &mut RangeSet,
-    ) {
+    fn add_run(&self, first: Offset, free: &RangeSet, most: u64, leased: &mut RangeSet) {
         let Some(key) = &self.keys[&first] else {
             return;
         };
@@ -302,7 +285,7 @@ impl KeyOrder {
             .range((*key, first.next())..)
             .take_while(|(other, _)| other == key);
         for (_, offset) in later.take(usize::try_from(most).expect("a run is below `RUN_MAX`")) {
-            if alone.contains(*offset) || !free.contains(*offset) {
+            if !free.contains(*offset) {
                 return;
             }
             leased.insert(*offset, offset.next());

@@ -17,14 +17,13 @@ const SUSPECTS_SEARCHED: usize = 64;
 const UNRECORDED: u32 = u32::MAX;
 
 impl QueuePartition {
-    /// Chooses the most urgent retries with at most `attempts_max`, or else untried records. Also
-    /// returns whether the member must hold nothing else.
+    /// Chooses the most urgent retries with at most `attempts_max`, or else untried records.
     pub(in crate::consumer_groups::queue) fn next_lease(
         &mut self,
         now: Duration,
         limits: LeaseLimits,
         attempts_max: u32,
-    ) -> Option<(RangeSet, bool)> {
+    ) -> Option<RangeSet> {
         if limits.is_trial {
             return self.next_trial(limits);
         }
@@ -86,7 +85,7 @@ impl QueuePartition {
 
     /// Bad records tend to be adjacent, so a circuit breaker's trials come from both ends of the
     /// backlog.
-    fn next_trial(&mut self, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
+    fn next_trial(&mut self, limits: LeaseLimits) -> Option<RangeSet> {
         let newest = self
             .tries_newest
             .then(|| self.free.newest(self.timed_below, self.failed.tried()));
@@ -96,28 +95,18 @@ impl QueuePartition {
         Some(lease)
     }
 
-    fn next_untried(&mut self, from: Offset, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
+    fn next_untried(&mut self, from: Offset, limits: LeaseLimits) -> Option<RangeSet> {
         let range = self.leasable_from().max(from)..self.timed_below;
-        self.free
-            .next_untried(range, &self.failed, self.crashes.alone(), limits)
+        self.free.next_untried(range, &self.failed, limits)
     }
 
-    fn next_retries(&self, rank: u32, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
+    fn next_retries(&self, rank: u32, limits: LeaseLimits) -> Option<RangeSet> {
         let most = limits.capacity.min(limits.share).min(LISTED_MAX as u64);
-        let mut leased = RangeSet::default();
-
-        for (_, offset) in self.leasable_retries(rank) {
-            let is_alone = limits.isolates && self.crashes.alone().contains(offset);
-            if is_alone && !(limits.is_idle && leased.is_empty()) {
-                continue;
-            }
-
-            leased.insert(offset, offset.next());
-            if is_alone || leased.len() >= most {
-                return Some((leased, is_alone));
-            }
-        }
-        (!leased.is_empty()).then_some((leased, false))
+        let retries = self.leasable_retries(rank).zip(0..most);
+        let leased: RangeSet = retries
+            .map(|((_, offset), _)| (offset, offset.next()))
+            .collect();
+        (!leased.is_empty()).then_some(leased)
     }
 
     fn leasable_retries(&self, rank: u32) -> impl Iterator<Item = (Duration, Offset)> {

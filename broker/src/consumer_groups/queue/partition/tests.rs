@@ -90,8 +90,6 @@ fn limits(capacity: u64) -> LeaseLimits {
     LeaseLimits {
         capacity,
         share: capacity,
-        is_idle: true,
-        isolates: false,
         is_trial: false,
         one_per_key: false,
     }
@@ -99,7 +97,7 @@ fn limits(capacity: u64) -> LeaseLimits {
 
 /// Leases up to `capacity` records. Returns their offsets, and those that have failed before.
 fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
-    let (records, _) = partition
+    let records = partition
         .next_lease(LATER, limits(capacity), u32::MAX)
         .unwrap_or_default();
     let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());

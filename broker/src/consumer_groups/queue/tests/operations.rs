@@ -68,9 +68,9 @@ impl World {
                         cursor,
                         records: Offset::ZERO..Offset::new(self.end),
                     };
-                    let changed =
+                    // A refused change is a part of the history too.
+                    let _refusal =
                         state.apply_job_change(self.now, 0, &stored, JobChange { offset, action });
-                    assert_ne!(changed, Err(JobRefusal::EarlierClient));
                 }
             }
             Operation::Replay(from) => {

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, Demand, Fetch, GroupOrder, HoldMode, LentRecord, LoansAnswered, MemberId, SettleLoans,
-    Text,
+    Bounded, Demand, GroupOrder, HoldMode, LentRecord, LoansAnswered, MemberId, SettleLoans, Text,
 };
 
 use crate::consumer_groups::queue::notices::WITHHOLD_MAX;
@@ -134,21 +133,6 @@ fn receipt_leases_free_capacity_when_the_member_confirms() {
         state.take_event(world.now, QueueEvent::Demand { stream, demand });
         assert_eq!(state.loads[&stream].capacity(), capacity);
     }
-}
-
-#[test]
-fn member_that_never_confirms_gets_its_next_batch_at_once() {
-    let mut world = world_after_take();
-    let (state, stream) = (
-        &mut world.leaders[0].state,
-        world.clients[0].stream.unwrap(),
-    );
-    let fetch = Fetch {
-        request: 1,
-        demand: demand(5),
-    };
-    state.take_event(world.now, QueueEvent::Fetch { stream, fetch });
-    assert_eq!(state.loads[&stream].capacity(), 5);
 }
 
 #[test]

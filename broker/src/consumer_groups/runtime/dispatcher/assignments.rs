@@ -14,9 +14,6 @@ use crate::consumer_groups::runtime::dispatcher::Dispatcher;
 use crate::consumer_groups::strategy::events::{PartitionKey, StreamNumber};
 use crate::partition::cursors::{GroupCursor, RetryDelay};
 
-/// Maximum runs in an Assign frame for a client without AssignDetails. Settled records beyond them
-/// are delivered to it again.
-const RUNS_MAX: usize = 16_384;
 /// Maximum ranges and failed records in an AssignDetails frame.
 const DETAILS_RANGES_MAX: usize = 4_000;
 const DETAILS_FAILED_MAX: usize = 1_024;
@@ -142,7 +139,7 @@ impl Dispatcher {
         let partition = self.partition(key)?;
         let cursors = partition.cursors().read();
         let cursor = cursors.get(self.group.id)?;
-        let mut assign = Assign {
+        let assign = Assign {
             assignment,
             topic: key.0,
             name: partition.spec().name.to_text(),
@@ -152,31 +149,20 @@ impl Dispatcher {
             settled: Bounded::empty(),
             failed: Bounded::empty(),
         };
+
+        // In a work queue, each lease lists the attempts of its records.
         let mut frames = Vec::new();
-        match self.group.settings.order {
-            GroupOrder::Partition if joining.announces => {
-                frames = details(cursor);
-                if joining.delivers_early {
-                    let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
-                    frames.extend(backoffs(cursor, wall, joining.session, since_crash));
-                }
-                let open = RangeSet::from_iter([(assign.next, Offset::new(u64::MAX))]);
-                let suspects = self
-                    .crashes
-                    .get(&key)
-                    .map(|(crashes, _)| crashes.notices(&open));
-                frames.extend(suspects.iter().flatten().map(Message::to_frame));
-            }
-            GroupOrder::Partition => {
-                let failed = cursor
-                    .failed()
-                    .map(|(offset, failure)| (offset, failure.attempts));
-                assign.settled =
-                    Bounded::clipped(offset_runs(assign.next, cursor.settled(), RUNS_MAX));
-                assign.failed = Bounded::clipped(failed);
-            }
-            // In a work queue, each lease lists the attempts of its records.
-            _ => {}
+        if self.group.settings.order == GroupOrder::Partition {
+            let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
+            let open = RangeSet::from_iter([(assign.next, Offset::new(u64::MAX))]);
+            let suspects = self
+                .crashes
+                .get(&key)
+                .map(|(crashes, _)| crashes.notices(&open));
+
+            frames = details(cursor);
+            frames.extend(backoffs(cursor, wall, joining.session, since_crash));
+            frames.extend(suspects.iter().flatten().map(Message::to_frame));
         }
         if partition.is_compacted() {
             let compaction = partition.compaction_since(self.group.created_us);

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_net::memory::Holder;
-use quorate_protocol::internal::levels::DELIVERIES_LEVEL;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Announce, End, ErrorCode, GroupJoined, GroupOrder, JobState, Message, NumberDeliveries, Offset,
@@ -143,8 +142,6 @@ pub(crate) struct Dispatcher {
     frames: BTreeMap<StreamNumber, mpsc::Sender<Bytes>>,
     /// The quotas of the streams in `frames`.
     throttles: BTreeMap<StreamNumber, (Throttle, Holder)>,
-    /// The streams whose members will number their deliveries once the feature level allows it.
-    unnumbered: BTreeSet<StreamNumber>,
     moves: BTreeMap<u64, oneshot::Sender<ErrorCode>>,
     last_move: u64,
     /// Partitions with a requested change of position. The group may not be consuming them at the
@@ -191,7 +188,6 @@ impl Dispatcher {
             pause: None,
             frames: BTreeMap::new(),
             throttles: BTreeMap::new(),
-            unnumbered: BTreeSet::new(),
             moves: BTreeMap::new(),
             last_move: 0,
             moved: BTreeSet::new(),
@@ -437,28 +433,16 @@ impl Dispatcher {
         joining: Joining,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<StreamNumber, JoinRefusal> {
-        let can_number =
-            joining.knows_deliveries && self.group.settings.order != GroupOrder::Partition;
+        let after = u64::from(joining.epoch.get()) << u32::BITS;
         let stream = self.strategy.join(now, joining)?;
         self.refresh();
         self.frames.insert(stream, frames);
         self.send(stream, &self.settings());
 
-        self.unnumbered.extend(can_number.then_some(stream));
-        self.begin_numbering(stream);
-        Ok(stream)
-    }
-
-    /// A leader of version 0.6 would not know the receipt of a numbered delivery.
-    fn begin_numbering(&mut self, stream: StreamNumber) {
-        if self.unnumbered.contains(&stream)
-            && self.groups.shared.parts.metadata.feature_level() >= DELIVERIES_LEVEL
-            && let Some(member) = self.strategy.members().of(stream)
-        {
-            self.unnumbered.remove(&stream);
-            let after = u64::from(member.joining.epoch.get()) << u32::BITS;
+        if self.group.settings.order != GroupOrder::Partition {
             self.send(stream, &NumberDeliveries { after });
         }
+        Ok(stream)
     }
 
     /// Returns the answers that had no effect, or `None` if that is not known yet. Unless it is

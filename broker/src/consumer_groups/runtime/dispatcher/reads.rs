@@ -40,7 +40,6 @@ impl Dispatcher {
                 frames,
             }) => {
                 if self.strategy.term(lease.partition) == Some(term) {
-                    self.begin_numbering(lease.stream);
                     for frame in frames {
                         self.send_frame(lease.stream, frame);
                     }
@@ -97,7 +96,6 @@ impl Dispatcher {
     pub(super) fn forget_stream(&mut self, stream: StreamNumber) {
         self.frames.remove(&stream);
         self.throttles.remove(&stream);
-        self.unnumbered.remove(&stream);
     }
 
     /// Reads the records of a lease in a separate task, so that a slow disk or a quota delays

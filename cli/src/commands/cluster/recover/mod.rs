@@ -134,8 +134,8 @@ async fn write(
     let mut rules_left_out = Vec::new();
     if !survivor.has_all_metadata() {
         notes.metadata_damage = Some("its metadata is damaged".to_owned());
-        // A lost change may have removed one of them. Without rules, even a restore of version 0.3
-        // opens no cluster.
+        // A lost change may have removed one of them. Without rules, a restore opens no
+        // cluster.
         let rules = point
             .access
             .iter_mut()

@@ -10,7 +10,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -21,7 +20,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::failure::Failure;
 use crate::local::Layout;
-use crate::tools::torture::http::error::{AttemptError, fields, in_time, parse_json};
+use crate::tools::torture::http::error::{AttemptError, parse_json};
 
 /// A request that can be sent again.
 #[derive(Debug)]
@@ -60,17 +59,10 @@ impl GatewayRequest {
     }
 }
 
-#[derive(Deserialize)]
-struct OpenApiFields {
-    paths: Value,
-}
-
 #[derive(Clone, Debug)]
 pub(crate) struct Gateways {
     pub(crate) addresses: Vec<SocketAddr>,
     tls: Arc<ClientConfig>,
-    /// The paths in the OpenAPI document of another version, if brokers run one.
-    other_paths: Option<Arc<Value>>,
 }
 
 impl Gateways {
@@ -90,36 +82,7 @@ impl Gateways {
         Ok(Self {
             addresses,
             tls: Arc::new(tls),
-            other_paths: None,
         })
-    }
-
-    /// Asks for the routes of another version, which all brokers run now.
-    pub(crate) async fn learn_other_version(&mut self) -> Result<(), Failure> {
-        let request = GatewayRequest::get("/openapi.json");
-        let asking = in_time(async { fields(&self.connect(0).await?.json(&request).await?) });
-        let OpenApiFields { paths } = asking.await.map_err(|error| {
-            Failure::local("cannot get the routes of the other version").with_cause(error.text)
-        })?;
-
-        self.other_paths = Some(Arc::new(paths));
-        Ok(())
-    }
-
-    /// All brokers run this version from now on.
-    pub(crate) fn forget_other_version(&mut self) {
-        self.other_paths = None;
-    }
-
-    /// Whether a broker before version 0.7 may run. That version has added the pause.
-    pub(crate) fn may_be_before_0_7(&self) -> bool {
-        !self.has_route("/v1/groups/{name}/pause")
-    }
-
-    /// Whether all gateways have this path of the OpenAPI document.
-    pub(crate) fn has_route(&self, path: &str) -> bool {
-        let paths = self.other_paths.as_ref();
-        paths.is_none_or(|paths| paths.get(path).is_some())
     }
 
     #[expect(clippy::indexing_slicing, reason = "the index is a remainder")]

@@ -41,10 +41,6 @@ pub(crate) fn spawn(
         (PublishRoute::WebSocket, "websocket_publisher"),
     ];
     for (number, (route, kind)) in (FIRST_PRODUCER..).zip(routes) {
-        if route == PublishRoute::Ingest && !gateways.has_route("/v1/topics/{name}/ingest") {
-            continue;
-        }
-
         let publisher = GatewayPublisher {
             client: GatewayClient::new(gateways, topic.calls.register(kind), number as usize),
             topic: topic.clone(),

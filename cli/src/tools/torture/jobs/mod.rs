@@ -259,35 +259,3 @@ impl TestQueues {
         }
     }
 }
-
-/// Removes the violations that brokers before version 0.7 are known for, and returns them: a change
-/// of the leader can give one job to two callers of `take`.
-pub(super) fn remove_known_faults(verdicts: &mut [(&str, JobVerdict)]) -> Vec<String> {
-    let mut known = Vec::new();
-    for (_, verdict) in verdicts.iter_mut().filter(|(kind, _)| *kind == TAKE_WORKER) {
-        // The ack of one caller ends the lease of the other.
-        let is_double = |text: &mut String| text.starts_with("G2 ") || text.starts_with("G11 ");
-        known.extend(verdict.violations.extract_if(.., is_double));
-    }
-    known
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_double_job_of_take_is_a_known_fault() {
-        let mut verdicts = [TAKE_WORKER, "quic_worker"].map(|kind| {
-            let mut verdict = JobVerdict::default();
-            verdict.violations = vec!["G1 lost".to_owned(), "G2 double".to_owned()];
-            (kind, verdict)
-        });
-
-        assert_eq!(remove_known_faults(&mut verdicts), ["G2 double"]);
-        assert_eq!(
-            verdicts.map(|(_, verdict)| verdict.violations.len()),
-            [1, 2]
-        );
-    }
-}

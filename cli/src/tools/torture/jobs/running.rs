@@ -217,12 +217,6 @@ impl RunningJobs {
         }
     }
 
-    /// Gives up the jobs of earlier connections, because the gateway cannot resume them.
-    pub(super) fn give_up_all(&mut self) {
-        self.of_connection.extend(self.jobs.keys());
-        self.end_connection();
-    }
-
     fn hold_until(&self, run: RunNumber, time: Duration) {
         self.group
             .update(run, |run| run.held_until = time.max(run.held_until));

@@ -44,7 +44,7 @@ impl ResumedStream for SocketWorker {
         has_progressed: &mut bool,
     ) -> Result<Infallible, AttemptError> {
         let mut socket = client.open_socket().await?;
-        let hold = self.join(&mut socket, &client.gateways).await?;
+        let hold = self.join(&mut socket).await?;
         *has_progressed = true;
 
         let ended = self.serve(&mut socket, hold).await;
@@ -55,11 +55,7 @@ impl ResumedStream for SocketWorker {
 
 impl SocketWorker {
     /// Returns what holds the jobs of this connection.
-    async fn join(
-        &mut self,
-        socket: &mut GatewaySocket,
-        gateways: &Gateways,
-    ) -> Result<JobHold, AttemptError> {
+    async fn join(&mut self, socket: &mut GatewaySocket) -> Result<JobHold, AttemptError> {
         let WorkerGroup { name, topic, .. } = &self.running.group;
         let plain = json!({"type": "join", "group": name, "topics": [topic], "max": SLOTS});
         let refuse = |event: &Value| Err(AttemptError::unexpected(event));
@@ -69,14 +65,11 @@ impl SocketWorker {
             let request = json!({
                 "type": "join", "group": name, "topics": [topic], "max": SLOTS, "resume": resume,
             });
-            let may_lack_leases = gateways.may_be_before_0_7();
-            match socket.request(&request, refuse).await {
-                Ok(ack) if ack.get("lease_ms").is_some() => return Ok(JobHold::Resumable),
-                Ok(ack) => return Err(AttemptError::unexpected(ack)),
-                Err(error) if may_lack_leases && error.text.contains("unknown field") => {}
-                Err(error) => return Err(error),
-            }
-            self.running.give_up_all();
+            let ack = socket.request(&request, refuse).await?;
+            return match ack.get("lease_ms") {
+                Some(_) => Ok(JobHold::Resumable),
+                None => Err(AttemptError::unexpected(ack)),
+            };
         }
 
         socket.request(&plain, refuse).await?;

@@ -125,13 +125,8 @@ impl JobTaker<'_> {
         let WorkerGroup { name, topic, .. } = self.group;
         let path = format!("/v1/groups/{name}/take?topics={topic}&max={SLOTS}&hold_ms={HOLD_MS}");
 
-        // Up to version 0.6, the jobs of a stream end with its gateway.
-        let hold = if client.gateways.may_be_before_0_7() {
-            JobHold::Connection
-        } else {
-            JobHold::Lease {
-                since: client.calls.now(),
-            }
+        let hold = JobHold::Lease {
+            since: client.calls.now(),
         };
 
         let mut events = client.open_events(GatewayRequest::get(path)).await?;

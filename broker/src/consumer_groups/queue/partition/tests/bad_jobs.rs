@@ -169,7 +169,7 @@ fn full_list_of_failures_costs_no_lease_and_no_turn() {
             attempt: 3
         }
     ));
-    let (first, _) = next.next_lease(START, limits(1), 1).unwrap();
+    let first = next.next_lease(START, limits(1), 1).unwrap();
     assert_eq!(first.first(), Some(untried));
     assert_eq!(lease(&mut next, 9).0, [unrecorded.get(), untried.get()]);
 }
