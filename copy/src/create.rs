@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use quorate::copy::CopyMark;
-use quorate_protocol::internal::levels::{BOUND_BACKUP_LEVEL, MERGED_BACKUP_LEVEL};
 use quorate_protocol::internal::micros;
 use quorate_protocol::{ClusterId, PartitionId, RecordBatch, TopicId, TopicPatterns};
 use tokio::time::Instant;
@@ -45,7 +44,6 @@ pub struct BackupJob {
     keep: Option<Duration>,
     /// The topics that the next round copies from their log starts.
     anew: Option<TopicPatterns>,
-    feature_level: u16,
     /// What the last survey and the last finished round have found.
     notes: Notes,
     result: Completeness,
@@ -60,7 +58,6 @@ impl BackupJob {
     pub async fn open(source: SourceCluster, store: Store) -> Result<Self> {
         // A client that may not copy leaves no files.
         source.client().copies().groups().await?;
-        let feature_level = source.inventory().await?.feature_level;
         let (cluster, id) = cluster_of(&source).await?;
         let writer = BackupWriter::open(store, &cluster, id).await?;
         if let Some(point) = writer.previous()
@@ -77,7 +74,6 @@ impl BackupJob {
             checked: clock::now(),
             keep: None,
             anew: None,
-            feature_level,
             notes: Notes::default(),
             result: Completeness::default(),
             is_fenced: false,
@@ -148,15 +144,12 @@ impl BackupJob {
         self.is_fenced
     }
 
-    /// Merges small files, if the feature level of the cluster allows it.
+    /// Merges small files.
     ///
     /// # Errors
     /// As for [`BackupWriter::merge`]; or [`Error::Damaged`] if the newest point needs a damaged
     /// file, which the next round replaces.
     pub async fn merge(&mut self) -> Result<()> {
-        if self.feature_level < MERGED_BACKUP_LEVEL {
-            return Ok(());
-        }
         let result = Box::pin(self.writer.merge()).await;
         self.count_losses();
         if self.writer.needs_damaged_file() {
@@ -225,10 +218,7 @@ impl BackupJob {
         let listed = self.source.client().copies().list_with_marks().await?;
         self.is_fenced = listed.fenced;
         let (mut point, census) = self.source.survey_all().await?;
-        self.feature_level = census.feature_level;
-        if self.feature_level >= BOUND_BACKUP_LEVEL {
-            self.writer.bind_blocks().await?;
-        }
+        self.writer.bind_blocks().await?;
         let reasons = BTreeMap::new();
         self.notes = self.notes_of(&point, &Completeness::of(&census, &point, &reasons));
         point.new_bytes = self.copy_topics(&mut point).await?;

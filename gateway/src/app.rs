@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorate::admin::{Admin, TopicSummary};
+use quorate::admin::Admin;
 use quorate::{AckLevel, Client, Error, ErrorCode, Message, Receipt};
 use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_net::waits::WaitScope;
@@ -419,17 +419,6 @@ impl App {
                 return problem;
             }
         }
-    }
-
-    /// The topics that this caller may see.
-    pub(crate) async fn visible_topics(
-        &self,
-        caller: &Caller,
-    ) -> Result<Vec<TopicSummary>, Problem> {
-        let mut topics = self.admin_for(caller).topics().await?;
-        // A broker of version 0.2 lists all.
-        topics.retain(|topic| self.may_see(caller, &topic.name));
-        Ok(topics)
     }
 
     /// Whether this caller may know that a topic exists.

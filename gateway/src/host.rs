@@ -474,10 +474,6 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Access is denied; the text says why.
     fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String>;
 
-    /// Whether every broker authorizes what the gateway does for a caller. If not, the gateway
-    /// looks up what it needs to decide alone.
-    fn brokers_know_callers(&self) -> bool;
-
     /// Refuses a request while a rate of the caller's quota is used up.
     ///
     /// # Errors

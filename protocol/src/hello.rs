@@ -13,9 +13,14 @@ use crate::message::{DecodeError, Message, decode_fields, encode_fields, message
 /// The protocol version that this build supports.
 pub const PROTOCOL_VERSION: u16 = 1;
 
-/// The feature levels that this build supports. The level of a cluster says which metadata
-/// commands, control records and checkpoints its brokers may write.
+/// The feature levels whose data this build opens. The level of a cluster says which metadata
+/// commands, control records and checkpoints its brokers may write. Every log of the metadata
+/// begins at the first of these, so that number never changes.
 pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=10;
+
+/// The level of [`OLDEST_RELEASE`]. A cluster below it is raised to it at its start, before any
+/// partition is opened, so only the code that replays the metadata's log meets a lower one.
+pub const LEVEL_MIN: u16 = 9;
 
 /// The oldest release whose clients and brokers work together with this build.
 pub const OLDEST_RELEASE: &str = "0.9";

@@ -134,8 +134,8 @@ pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionEr
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, FEATURE_LEVELS,
-    FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject, OLDEST_RELEASE, PROTOCOL_VERSION,
-    REQUIRED_FEATURES,
+    FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject, LEVEL_MIN, OLDEST_RELEASE,
+    PROTOCOL_VERSION, REQUIRED_FEATURES,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{

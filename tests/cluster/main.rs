@@ -35,6 +35,7 @@ mod older_copy;
 mod operator;
 mod pause;
 mod placement;
+mod releases;
 mod removal;
 mod retention;
 mod snapshot;

@@ -49,10 +49,6 @@ async fn small_topics_are_spread_over_the_brokers_that_are_up() {
     let mut brokers = ClusterPlan::of(4).start().await;
     let client = brokers.client_at(1, &[]).await;
     wait_until_up(&client, &[1, 2, 3, 4]).await;
-    wait_for_status(&client, "feature level 3", |status| {
-        status.feature_level >= 3
-    })
-    .await;
     brokers.kill(4).await;
     wait_until_up(&client, &[1, 2, 3]).await;
     let mut leaders = Vec::new();

@@ -209,18 +209,13 @@ async fn copy_with_rules(pair: &Pair) {
     );
 }
 
-/// `QUORATE_RELEASED_BIN` names an earlier release, whose client is then used on the standby.
 #[quorate_tests::test]
 async fn planned_switch_and_failback_lose_nothing() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;
-    let program =
-        std::env::var_os("QUORATE_RELEASED_BIN").map_or_else(quorate_tests::program, Into::into);
     let client = async |line: &str| {
-        let mut command =
-            operator.command_of(program.clone(), &format!("{line} --context standby"));
-        let output = command.output().await.unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        let finished = operator.run(&format!("{line} --context standby")).await;
+        finished.stdout + &finished.stderr
     };
     copy_with_rules(&pair).await;
     assert!(

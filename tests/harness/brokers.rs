@@ -24,14 +24,11 @@ pub struct Brokers {
 }
 
 impl Brokers {
-    pub(crate) async fn start(plan: ClusterPlan) -> Self {
-        let mut brokers = Self {
+    pub(crate) const fn stopped(plan: ClusterPlan) -> Self {
+        Self {
             processes: BTreeMap::new(),
             plan,
-        };
-        let ids: Vec<_> = brokers.plan.ids().collect();
-        brokers.start_with(&ids, &["--init"]).await;
-        brokers
+        }
     }
 
     /// Certificates, settings and directories of the brokers; changes apply from the next start.
@@ -167,15 +164,31 @@ impl Brokers {
 
     /// Starts brokers with these arguments and waits until all of them are ready.
     pub async fn start_with(&mut self, ids: &[u16], arguments: &[&str]) {
-        for id in ids {
-            let launch = self.plan.launch(*id, arguments);
-            let before = self.processes.insert(*id, Process::launch(&launch));
-            assert!(before.is_none(), "broker {id} must be stopped first");
-        }
+        self.launch(ids, arguments);
         for id in ids {
             if let Some(process) = self.processes.get_mut(id) {
                 process.ready().await;
             }
+        }
+    }
+
+    /// Starts brokers, and kills them as soon as one of them logs `text`.
+    pub async fn kill_when_logged(&mut self, ids: &[u16], text: &str) {
+        let count = |brokers: &Self| -> usize {
+            let logs = ids.iter().map(|id| brokers.stderr(*id));
+            logs.map(|log| log.matches(text).count()).sum()
+        };
+        let before = count(self);
+        self.launch(ids, &[]);
+        eventually(text, async || (count(self) > before).then_some(())).await;
+        self.kill_all().await;
+    }
+
+    fn launch(&mut self, ids: &[u16], arguments: &[&str]) {
+        for id in ids {
+            let launch = self.plan.launch(*id, arguments);
+            let before = self.processes.insert(*id, Process::launch(&launch));
+            assert!(before.is_none(), "broker {id} must be stopped first");
         }
     }
 

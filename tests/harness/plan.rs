@@ -142,7 +142,15 @@ impl ClusterPlan {
 
     /// Starts all brokers in empty directories.
     pub async fn start(self) -> Brokers {
-        Brokers::start(self).await
+        let mut brokers = self.stopped();
+        brokers.start_with(&brokers.ids(), &["--init"]).await;
+        brokers
+    }
+
+    /// The brokers, of which none runs yet.
+    #[must_use]
+    pub const fn stopped(self) -> Brokers {
+        Brokers::stopped(self)
     }
 
     /// Expects that a broker does not start with these arguments.

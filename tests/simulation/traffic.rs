@@ -56,7 +56,7 @@ async fn create_topics(client: &Client, brokers: u16) {
     let admin = client.admin();
     let is_healthy = async || {
         let status = admin.cluster_status().await;
-        status.is_ok_and(|status| status.health == ClusterHealth::Ok && status.feature_level >= 3)
+        status.is_ok_and(|status| status.health == ClusterHealth::Ok)
     };
     while !is_healthy().await {
         tokio::time::sleep(SECOND).await;

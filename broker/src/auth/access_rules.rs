@@ -72,12 +72,6 @@ impl Default for AccessRules {
 #[error("{0}")]
 pub struct AccessDenied(pub(super) String);
 
-impl AccessDenied {
-    pub(super) fn with_hint(self, hint: &str) -> Self {
-        Self(format!("{self}; {hint}"))
-    }
-}
-
 impl AccessRules {
     /// The rules that concern a principal such as `client/billing`; all rules for an empty text.
     pub fn concerning(&self, principal: &str) -> impl Iterator<Item = &AccessRule> {

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use quorate_protocol::Permission;
-use quorate_protocol::internal::levels::{ACCESS_RULES_LEVEL, BACKUP_ACTION_LEVEL};
 
 const PUBLISH: u16 = 1;
 pub(super) const CONSUME: u16 = 1 << 1;
@@ -57,15 +56,6 @@ impl Actions {
     /// Whether a rule with these actions says anything about consumer groups.
     pub(crate) const fn concern_groups(self) -> bool {
         self.0 & (CONSUME | SEE) != 0
-    }
-
-    /// The feature level from which every broker can read a rule with these actions.
-    pub(crate) const fn feature_level(self) -> u16 {
-        if self.0 & BACKUP == 0 {
-            ACCESS_RULES_LEVEL
-        } else {
-            BACKUP_ACTION_LEVEL
-        }
     }
 
     /// The stored value.
@@ -167,7 +157,5 @@ mod tests {
         assert!(Actions::parse("").is_err());
         assert_eq!(Actions::new(0), None);
         assert_eq!(Actions::new(1 << 8), None);
-        assert_eq!(Actions::new(BACKUP).map(Actions::feature_level), Some(4));
-        assert_eq!(Actions(ALL | MONITOR).feature_level(), 2);
     }
 }

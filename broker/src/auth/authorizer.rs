@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::internal::levels::TEAMS_LEVEL;
 use quorate_protocol::{Access, ErrorCode, GroupOwner, Permission, SessionId};
 
 use crate::audit::{Audit, AuditEvent, AuditedAction, CredentialOrigin, INTENT_REASON, flush};
@@ -39,8 +38,6 @@ pub(crate) trait Policy: Send + Sync {
     fn group_owner(&self, group: &str) -> Option<GroupOwner>;
 
     fn has_join_token(&self, id: u64) -> bool;
-
-    fn feature_level(&self) -> u16;
 
     fn changed(&self) -> PolicyChange;
 }
@@ -161,13 +158,6 @@ impl Authorizer {
         self.about(who, None).admit(credential)
     }
 
-    /// Whether all brokers of the cluster authorize what a gateway does for a caller. Those of
-    /// version 0.2 rely on the gateway.
-    #[must_use]
-    pub fn brokers_know_callers(&self) -> bool {
-        self.policy.feature_level() >= TEAMS_LEVEL
-    }
-
     /// Decides on an access, without counting or auditing it.
     ///
     /// # Errors
@@ -175,21 +165,7 @@ impl Authorizer {
     pub fn decide(&self, principal: &Principal, access: Access<'_>) -> Result<(), AccessDenied> {
         let rules = self.rules();
         let owner = self.owner_in(access);
-        rules.decide(principal, access, owner.as_ref())?;
-        let of_whole_group = access.topic.is_none()
-            && match access.permission {
-                Permission::DescribeGroup => true,
-                Permission::ManageGroup => access.group.is_some(),
-                _ => false,
-            };
-        if of_whole_group && !self.brokers_know_callers() {
-            let hint =
-                "after `quorate cluster finalize`, rights on the group's own topics are enough";
-            return rules
-                .decide(principal, access.on("*"), owner.as_ref())
-                .map_err(|denied| denied.with_hint(hint));
-        }
-        Ok(())
+        rules.decide(principal, access, owner.as_ref())
     }
 
     /// The owner of the consumer group that an access names.

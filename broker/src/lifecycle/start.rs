@@ -37,7 +37,6 @@ use crate::lifecycle::raft_config::replication_config;
 use crate::lifecycle::recovery_log::log_recovery;
 use crate::lifecycle::reload::Reloader;
 use crate::lifecycle::sockets::{CLIENTS, PEERS, bind};
-use crate::lifecycle::start::watchers::follow_level;
 use crate::lifecycle::tls::load_certificates;
 use crate::metadata::{ClusterOrigin, LocalStatus, Metadata, members_from_seeds};
 use crate::metrics::{Metrics, Task, Tracer};
@@ -49,7 +48,7 @@ use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::partition::Registry;
 use crate::partition::phase::BrokerPhase;
 use crate::peers::{Channel, Peers};
-use crate::replication::{Poison, Replication};
+use crate::replication::{Poison, Replication, ReplicationConfig};
 use crate::session::Service;
 use crate::transport::{BrokerTls, Listener, PeerEndpoint, Plane, Socket};
 use crate::{config, metadata, partition, peers, replication, session, transport};
@@ -263,11 +262,6 @@ impl Startup {
             peers,
             metadata,
         } = lower;
-        let levels = metadata.watch_feature_level();
-        self.start_until_stopped(
-            Task::background("feature level of replicas"),
-            follow_level(levels, groups.clone()),
-        );
 
         let sessions = TaskTracker::new();
         let (report, exit) = watch::channel(None);
@@ -430,6 +424,10 @@ impl Startup {
         // The metadata is outside of the account, so that traffic never delays it.
         let metadata = Replication::start(metadata, config.clone(), &MemoryAccount::default())?;
         let partitions = self.replication(partitions, peers, Channel::PARTITIONS);
+        let config = ReplicationConfig {
+            shares_heartbeats: true,
+            ..config
+        };
         let partitions = Replication::start(partitions, config, &self.memory)?;
         self.data.confirm(&self.environment.storage)?;
         Ok(RaftGroups {

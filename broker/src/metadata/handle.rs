@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use quorate_protocol::internal::levels::HISTORY_LEVEL;
 use quorate_protocol::{
     Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
     ClusterStatusRequest, ErrorCode, GroupId, Term,
@@ -105,14 +104,12 @@ impl Metadata {
         Self { shared, entry }
     }
 
-    /// A handle whose changes are recorded in the cluster's history. Feature level 1 has no
-    /// history.
+    /// A handle whose changes are recorded in the cluster's history.
     #[must_use]
     pub fn noting(&self, entry: HistoryEntry) -> Self {
-        let kept = self.shared.applied.feature_level() >= HISTORY_LEVEL;
         Self {
             shared: Arc::clone(&self.shared),
-            entry: kept.then(|| Arc::new(entry.clipped())),
+            entry: Some(Arc::new(entry.clipped())),
         }
     }
 

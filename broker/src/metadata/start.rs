@@ -14,10 +14,12 @@ use crate::clock::Clock;
 use crate::metadata::access::trial_requests::end_expired_trials;
 use crate::metadata::balancer::task::Balancer;
 use crate::metadata::brokers::reload_slot::ReloadSlot;
-use crate::metadata::feature_level::raise::{publish_level, raise_at_start, raise_without_topics};
+use crate::metadata::feature_level::raise::{
+    publish_level, raise_at_start, raise_to_minimum, raise_without_topics,
+};
 use crate::metadata::handle::{Metadata, MetadataInner};
 use crate::metadata::quorum::bootstrap::{group_spec, register_and_catch_up, start_failure};
-use crate::metadata::quorum::cluster_id::{assign_cluster_id, assign_cluster_id_later};
+use crate::metadata::quorum::cluster_id::assign_cluster_id;
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::publish_members;
 use crate::metadata::quorum::first_start::join_or_bootstrap;
@@ -75,7 +77,6 @@ impl Metadata {
         let applied = Arc::new(AppliedMetadata::new(first_level, fence));
         let proposer = open_metadata_group(&config, &environment, origin, &applied).await?;
         let registry = environment.registry.clone();
-        registry.follow_feature_level(applied.watch_feature_level());
         let leaders = Leaders::new(config.id, registry.clone(), environment.peers.clone());
         let current = start_status_reports(&environment, &proposer, &leaders, &own_state);
         let handler = handle_peer_requests(&environment, &proposer, &leaders);
@@ -234,8 +235,8 @@ fn start_group_tasks(
     metrics.start_task(tracker, Task::background("access trials"), trials);
 }
 
-/// Registers this broker, unless that can never succeed on its data directory. A new cluster then
-/// gets the newest feature level and its id.
+/// Registers this broker, unless that can never succeed on its data directory. The cluster then
+/// gets the feature level that this version needs, or the newest if it is new, and its id.
 async fn register(
     config: &Config,
     zone: &str,
@@ -254,6 +255,9 @@ async fn register(
     let registering = async {
         own_zone.record_early().await;
         register_and_catch_up(config, proposer).await?;
+        raise_to_minimum(proposer)
+            .await
+            .map_err(MetadataStartError::Register)?;
         raise_at_start(proposer, *config.feature_levels.end()).await;
         own_zone.record().await;
         assign_cluster_id(proposer, candidate).await;
@@ -264,17 +268,10 @@ async fn register(
     };
     tokio::select! {
         biased;
-        failure = start_failure(environment) => return Err(failure),
-        () = removed_before_start(liveness), if !config.fresh => return Err(MetadataStartError::Removed),
-        registered = registering => registered?,
+        failure = start_failure(environment) => Err(failure),
+        () = removed_before_start(liveness), if !config.fresh => Err(MetadataStartError::Removed),
+        registered = registering => registered,
     }
-
-    let id = assign_cluster_id_later(Arc::clone(proposer), candidate);
-    let zone = own_zone.record_later();
-    environment.start_task(Task::background("registration"), async {
-        tokio::join!(id, zone)
-    });
-    Ok(())
 }
 
 /// Opens this broker's replica of group 0, and starts the tasks that pass on the members and the

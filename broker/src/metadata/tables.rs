@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::QUOTAS_MAX;
-use quorate_protocol::internal::levels::TABLE_ALARM_LEVEL;
 
 use crate::alarms::AlarmKind;
 use crate::auth::ACCESS_RULES_MAX;
@@ -164,14 +163,10 @@ impl Metadata {
             let kind = AlarmKind::TableFilling;
             let own_state = &shared.context.own_state;
             let texts = of_cluster.iter().filter_map(TableUse::alarm_text);
-            let mut alarms = Vec::from_iter(texts.map(|text| kind.of_cluster(&text)));
+            let alarms = Vec::from_iter(texts.map(|text| kind.of_cluster(&text)));
             let texts = Vec::from_iter(own.iter().filter_map(TableUse::alarm_text));
             let text = (!texts.is_empty()).then(|| texts.join("; "));
-            if self.feature_level() >= TABLE_ALARM_LEVEL {
-                own_state.set_alarm(kind, text);
-            } else {
-                alarms.extend(text.map(|text| kind.of_broker(shared.config.id, &text)));
-            }
+            own_state.set_alarm(kind, text);
             own_state.set_unreported_alarms(alarms);
             tokio::time::sleep(shared.clock.interval(INTERVAL)).await;
         }

@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::internal::levels::PEER_CLIENTS_LEVEL;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     BrokerId, BrokerState, BrokerStatus, ClusterStatusRequest, Op, PeerClients, PeerFigures,
@@ -208,11 +207,7 @@ impl Monitor {
                 all.extend(topology.brokers().keys().map(|broker| (*broker, None)));
                 let own = self.0.metrics.principals.report(self.0.clock.monotonic());
                 all.insert(components.own_id, Some(own));
-                if components.metadata.feature_level() >= PEER_CLIENTS_LEVEL {
-                    components.request_peer_metrics(Op::PEER_CLIENTS)
-                } else {
-                    Vec::new()
-                }
+                components.request_peer_metrics(Op::PEER_CLIENTS)
             }
             None => Vec::new(),
         };

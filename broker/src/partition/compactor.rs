@@ -47,10 +47,7 @@ impl Compactor {
             self.registry.follow_memory_limits();
             let changed = self.registry.worklists().changed_ids.take();
             let changed = self.registry.of_groups(&changed);
-            let level = self.registry.feature_level();
-            changed
-                .iter()
-                .for_each(|partition| partition.maintain_ids(level));
+            changed.iter().for_each(Partition::maintain_ids);
         }
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::{CLOSE_SEGMENT_LEVEL, HIDDEN_RECORDS_LEVEL};
 use quorate_protocol::{Bounded, PeerExpired, PeerRetention, TopicSettings};
 
 use crate::metrics::Task;
@@ -77,8 +76,6 @@ impl Registry {
 
     /// Runs one retention step in every partition that this broker leads.
     pub async fn retain(&self, now_micros: u64) {
-        let level = self.feature_level();
-        let hides = level >= HIDDEN_RECORDS_LEVEL;
         let all = self.all();
         // No other task visits the idle partitions.
         self.count_logs(&all);
@@ -87,9 +84,7 @@ impl Registry {
             let spec = partition.spec();
             // A copy takes records also when its quota is full.
             let is_full = !partition.is_read_only() && self.quotas().is_full(&spec.name);
-            let reclaim = if level < CLOSE_SEGMENT_LEVEL {
-                Reclaim::AtSegmentAge
-            } else if is_full {
+            let reclaim = if is_full {
                 Reclaim::ForQuota
             } else if self.space().is_low_for(&partition) {
                 Reclaim::Urgently
@@ -101,7 +96,7 @@ impl Registry {
             // free. After the timeout the proposal may still be applied; the next run sees the
             // result.
             let steady = self.clock().monotonic();
-            let retained = partition.retain(now_micros, steady, hides, reclaim);
+            let retained = partition.retain(now_micros, steady, reclaim);
             let step = tokio::time::timeout(RETAIN_TIME_MAX, retained).await;
             match step.unwrap_or(Err(GroupError::Unknown)) {
                 Ok(Some(step)) => {

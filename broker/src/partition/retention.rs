@@ -35,8 +35,6 @@ const EMPTY_SEGMENT_BYTES: ByteSize = ByteSize::new(4096);
 /// When the newest segment is closed because it has deleted records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reclaim {
-    /// At its age limit, because brokers below feature level 3 close it no earlier.
-    AtSegmentAge,
     /// After [`DELETED_AGE_MAX`].
     Soon,
     /// The disk of a replica is low.
@@ -79,7 +77,7 @@ impl Limits {
                 .map(Duration::from_millis),
             records_max: None,
             deleted_below: Offset::ZERO,
-            reclaim: Reclaim::AtSegmentAge,
+            reclaim: Reclaim::Soon,
             segment_age: Duration::from_millis(settings.segment_age_ms),
         }
     }
@@ -98,7 +96,6 @@ impl Limits {
         let all = newest.next_offset <= self.deleted_below;
         let due = newest.base_offset < self.deleted_below && age >= DELETED_AGE_MAX;
         match self.reclaim {
-            Reclaim::AtSegmentAge => all && age > self.segment_age,
             Reclaim::Soon => due,
             Reclaim::Urgently => due || (all && newest.bytes.get() >= URGENT_BYTES_MIN),
             Reclaim::ForQuota => due || all,
@@ -390,14 +387,14 @@ mod tests {
     fn segments_of_deleted_records_are_trimmed() {
         let segments = log(&[(100, 1), (100, 1), (100, 1)]);
         let plan_of = |below, now| {
-            let limits = limits(0, 0).deleted_below(Offset::new(below), Reclaim::AtSegmentAge);
+            let limits = limits(0, 0).deleted_below(Offset::new(below), Reclaim::Soon);
             plan(&segments, ALL, now, limits)
         };
         assert_eq!(plan_of(99, 0), None);
         let both = Some(RetentionStep::Trim(LogIndex::new(21)));
         assert_eq!([plan_of(200, 0), plan_of(300, 0)], [both, both]);
         let newest = &segments[2..];
-        let limits = limits(0, 0).deleted_below(Offset::new(300), Reclaim::AtSegmentAge);
+        let limits = limits(0, 0).deleted_below(Offset::new(300), Reclaim::Soon);
         let week = 8 * 24 * 3_600 * 1_000_000;
         assert_eq!(plan(newest, ALL, 0, limits), None);
         assert_eq!(plan(newest, ALL, week, limits), Some(RetentionStep::Roll));
@@ -417,12 +414,6 @@ mod tests {
         for deleted in [1, 100] {
             assert!(!closes(1 << 27, deleted, young, Reclaim::Soon));
             assert!(closes(100, deleted, DELETED_AGE_MAX, Reclaim::Soon));
-            assert!(!closes(
-                100,
-                deleted,
-                DELETED_AGE_MAX,
-                Reclaim::AtSegmentAge
-            ));
         }
         assert!(!closes(1 << 27, 0, DELETED_AGE_MAX, Reclaim::Soon));
     }

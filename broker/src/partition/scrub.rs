@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorate_protocol::internal::levels::{CHECK_PROGRESS_LEVEL, LATER_CHECKPOINT_LEVEL};
 use quorate_protocol::{GroupId, ReplicaId};
 use quorate_storage::{
     CheckScope, DeviceCheck, IoPool, LogReader, ReadError, Storage, read_file, write_file,
@@ -65,11 +64,10 @@ impl Registry {
         partition.health().is_good()
     }
 
-    /// Whether that check has advanced since the last call, if other brokers may be told.
-    pub(crate) fn take_check_progress(&self, group: GroupId) -> Option<bool> {
+    /// Whether that check has advanced since the last call.
+    pub(crate) fn take_check_progress(&self, group: GroupId) -> bool {
         let open = self.by_group(group);
-        let has_advanced = open.is_some_and(|open| open.health().take_check_progress());
-        (self.feature_level() >= CHECK_PROGRESS_LEVEL).then_some(has_advanced)
+        open.is_some_and(|open| open.health().take_check_progress())
     }
 
     /// Lets the scrubber read the files of a group whose reads have failed. The caller repeats this
@@ -213,7 +211,7 @@ impl Scrubber {
         scope: &CheckScope,
         advanced: impl Fn(),
     ) -> Result<(), ReadError> {
-        let mut check = self.begin(log, scope);
+        let mut check = DeviceCheck::new(log, scope);
         while !check.is_done() {
             let (rest, read) = self.step(check).await.ok_or_else(|| ReadError::Io {
                 path: log.dir().to_owned(),
@@ -314,9 +312,7 @@ impl Scrubber {
         } else {
             CheckScope::Sealed
         };
-        let mut check = self
-            .begin(partition.log(), &scope)
-            .resuming_at(due.from.as_deref());
+        let mut check = DeviceCheck::new(partition.log(), &scope).resuming_at(due.from.as_deref());
 
         while !check.is_done() {
             if let Some(file) = check.next_file() {
@@ -382,11 +378,6 @@ impl Scrubber {
                 tracing::warn!(%path, %error, "could not save the scrubber's progress; will retry");
             }
         }
-    }
-
-    fn begin(&self, log: &LogReader, scope: &CheckScope) -> DeviceCheck {
-        let accepts = self.registry.feature_level() >= LATER_CHECKPOINT_LEVEL;
-        DeviceCheck::new(log, scope).accepting_later_checkpoint(accepts)
     }
 
     async fn step(&self, mut check: DeviceCheck) -> Option<(DeviceCheck, Result<u64, ReadError>)> {

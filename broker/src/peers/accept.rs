@@ -87,23 +87,19 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
         return Err(Fault::violation("the stream ended before PeerHello"));
     };
     let hello = PeerHello::decode_frame(&frame.header, &frame.body)?;
-    let starts = starts::receive(&mut receiver, hello.features).await?;
-    let identity = greeting::identity(&hello, starts);
+    if let Err(rejection) = greeting::check(&hub.config, &hub.feature_levels(), &hello) {
+        return reject(&mut sender, rejection).await;
+    }
+    let identity = ProcessIdentity {
+        storage: hello.storage,
+        incarnation: hello.incarnation,
+        starts: starts::receive(&mut receiver).await?,
+    };
     let peer = match identify(hub, connection, &hello, &identity) {
         Ok(peer) => peer,
-        Err(rejection) => {
-            // The close that follows carries the same reason, in case this frame does not arrive.
-            sender.send(greeting::reject(&rejection).to_frame()).await?;
-            if sender.finish().is_ok() {
-                drop(tokio::time::timeout(REJECT_TIME_MAX, sender.stopped()).await);
-            }
-            let Rejection { code, text } = rejection;
-            return Err(Fault::Wrong { code, text });
-        }
+        Err(rejection) => return reject(&mut sender, rejection).await,
     };
-    if let Some(start) = identity.known_start() {
-        starts::remember(&hub.environment.known, peer.id, start).await;
-    }
+    starts::remember(&hub.environment.known, peer.id, identity.known_start()).await;
     // The member record may have changed during that write, and a change closes only admitted
     // connections.
     identify(hub, connection, &hello, &identity)
@@ -114,10 +110,9 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
     let levels = hub.feature_levels();
     let ack = greeting::ack(&hub.config, &levels, &hello, (hub.environment.now)());
     sender.send(ack.to_frame()).await?;
-    if greeting::starts_follow(ack.features) {
-        let own = greeting::starts(&hub.config);
-        sender.send(own.to_frame()).await?;
-    }
+    sender
+        .send(greeting::starts(&hub.config).to_frame())
+        .await?;
     Ok(GreetedConnection {
         peer,
         purpose: hello.purpose,
@@ -125,6 +120,17 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
         sender,
         receiver,
     })
+}
+
+/// Tells the peer why it is refused, and fails with that reason.
+async fn reject<T>(sender: &mut FrameSender, rejection: Rejection) -> Result<T, Fault> {
+    // The close that follows carries the same reason, in case this frame does not arrive.
+    sender.send(greeting::reject(&rejection).to_frame()).await?;
+    if sender.finish().is_ok() {
+        drop(tokio::time::timeout(REJECT_TIME_MAX, sender.stopped()).await);
+    }
+    let Rejection { code, text } = rejection;
+    Err(Fault::Wrong { code, text })
 }
 
 /// The member that the certificate and the greeting name, if both name the same one and this
@@ -135,7 +141,6 @@ fn identify(
     hello: &PeerHello,
     identity: &ProcessIdentity,
 ) -> Result<Arc<Peer>, Rejection> {
-    greeting::check(&hub.config, &hub.feature_levels(), hello)?;
     let name = connection.name();
     let named = hub.named(name).filter(|peer| peer.id == hello.broker);
     let peer = named.ok_or_else(|| not_a_member(hub, hello.broker, name))?;

@@ -19,15 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::internal::Backoff;
-use quorate_protocol::{
-    ErrorCode, Flags, HelloReject, Kind, Message, PeerHelloAck, PeerPurpose, PeerStarts,
-};
+use quorate_protocol::{ErrorCode, HelloReject, Kind, Message, PeerHelloAck, PeerPurpose};
+use quorate_storage::StartHistory;
 
 use crate::peers::connection::{DialledConnection, Disconnect};
 use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
 use crate::peers::peer::Peer;
-use crate::peers::process_history::Rejection;
+use crate::peers::process_history::{ProcessIdentity, Rejection};
 use crate::peers::{addresses, control, greeting, lanes, starts};
 use crate::transport::{CertificateChanges, FrameReceiver, FrameSender, PeerConnection, Traffic};
 
@@ -115,7 +114,11 @@ pub(crate) async fn connect(
         Disconnect::Lost(text.to_owned())
     })?;
     let (sender, receiver, (ack, starts)) = greeted?;
-    let identity = greeting::identity_in_ack(&ack, starts);
+    let identity = ProcessIdentity {
+        storage: ack.storage,
+        incarnation: ack.incarnation,
+        starts,
+    };
     let levels = hub.feature_levels();
     let fits = greeting::check_ack(&hub.config, &levels, peer.id, &ack).and_then(|()| {
         // The member record may have changed during the handshake.
@@ -146,14 +149,7 @@ async fn greet(
     peer: &Peer,
     connection: &PeerConnection,
     purpose: PeerPurpose,
-) -> Result<
-    (
-        FrameSender,
-        FrameReceiver,
-        (PeerHelloAck, Option<PeerStarts>),
-    ),
-    Disconnect,
-> {
+) -> Result<(FrameSender, FrameReceiver, (PeerHelloAck, StartHistory)), Disconnect> {
     let (mut sender, mut receiver) = connection.open_stream().await?;
     sender.set_priority(lanes::CONTROL_PRIORITY);
     let levels = hub.feature_levels();
@@ -161,9 +157,7 @@ async fn greet(
     let hello = greeting::hello(&hub.config, &levels, peer.id, purpose, now);
     // If the peer rejects this broker, sending may fail; the reason comes with the response.
     drop(sender.send(hello.to_frame()).await);
-    // These flags let a broker of an earlier release skip this frame.
-    let own = greeting::starts(&hub.config).to_frame_with(Flags::NONE);
-    drop(sender.send(own).await);
+    drop(sender.send(greeting::starts(&hub.config).to_frame()).await);
     let Some(frame) = receiver.next().await? else {
         return Err(Disconnect::Lost(
             "the peer closed the stream without a response".to_owned(),
@@ -185,7 +179,7 @@ async fn greet(
         .map_err(|error| invalid_response(&error))?;
     // Until the peer has answered the greeting, only small frames are accepted.
     receiver.set_limits(PeerConnection::LIMITS);
-    match starts::receive(&mut receiver, ack.features).await {
+    match starts::receive(&mut receiver).await {
         Ok(starts) => Ok((sender, receiver, (ack, starts))),
         Err(Fault::Gone) => Err(Disconnect::Lost(
             "the connection ended during the greeting".to_owned(),

@@ -4,16 +4,13 @@
 use std::ops::RangeInclusive;
 
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, HelloReject, HybridTime, Kind, PROTOCOL_VERSION, PeerHello,
-    PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE, Text,
+    Bounded, BrokerId, ErrorCode, HelloReject, HybridTime, Kind, LEVEL_MIN, OLDEST_RELEASE,
+    PROTOCOL_VERSION, PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE, Text,
 };
-use quorate_storage::StartHistory;
 
-use crate::peers::process_history::{ProcessIdentity, Rejection};
+use crate::peers::process_history::Rejection;
 use crate::peers::settings::Config;
 
-/// Optional protocol features that this build supports.
-const FEATURES: u64 = STARTS_FEATURE;
 /// The newest version of each frame kind that brokers exchange.
 const KINDS: [(Kind, u16); 16] = [
     (Kind::PEER_HELLO, 1),
@@ -49,7 +46,7 @@ pub(crate) fn hello(
     PeerHello {
         min_version: PROTOCOL_VERSION,
         max_version: PROTOCOL_VERSION,
-        features: FEATURES,
+        features: STARTS_FEATURE,
         kinds: Bounded::clipped(KINDS),
         cluster: Text::clipped(&config.cluster),
         broker: config.me,
@@ -130,7 +127,7 @@ pub(crate) fn ack(
     });
     PeerHelloAck {
         version: PROTOCOL_VERSION,
-        features: hello.features & FEATURES,
+        features: STARTS_FEATURE,
         kinds: Bounded::clipped(common),
         broker: config.me,
         storage: config.storage,
@@ -152,7 +149,7 @@ pub(crate) fn reject(rejection: &Rejection) -> HelloReject {
     }
 }
 
-/// The start history of this broker's data directory, for a peer with [`STARTS_FEATURE`].
+/// The start history of this broker's data directory.
 pub(crate) fn starts(config: &Config) -> PeerStarts {
     PeerStarts {
         last: config.starts.current().number,
@@ -160,39 +157,17 @@ pub(crate) fn starts(config: &Config) -> PeerStarts {
     }
 }
 
-/// Whether a `PeerStarts` frame follows a greeting or acknowledgement with these features.
-pub(crate) const fn starts_follow(features: u64) -> bool {
-    features & STARTS_FEATURE != 0
-}
-
-/// The identity of the process that sent a greeting and the starts after it.
-pub(crate) fn identity(hello: &PeerHello, starts: Option<PeerStarts>) -> ProcessIdentity {
-    ProcessIdentity {
-        storage: hello.storage,
-        incarnation: hello.incarnation,
-        count: Some(hello.starts),
-        starts: starts.and_then(directory_starts),
-    }
-}
-
-/// The identity of the process that sent an acknowledgement and the starts after it.
-pub(crate) fn identity_in_ack(ack: &PeerHelloAck, starts: Option<PeerStarts>) -> ProcessIdentity {
-    let starts = starts.and_then(directory_starts);
-    ProcessIdentity {
-        storage: ack.storage,
-        incarnation: ack.incarnation,
-        count: starts.as_ref().map(|starts| starts.current().number),
-        starts,
-    }
-}
-
-fn directory_starts(starts: PeerStarts) -> Option<StartHistory> {
-    StartHistory::new(starts.last, starts.ids.into_vec())
-}
-
 /// Checks that there is a feature level at which both brokers can work.
 fn check_levels(one: (BrokerId, &Levels), other: (BrokerId, &Levels)) -> Result<(), Rejection> {
     for ((ahead, cluster), (behind, supported)) in [(one, other), (other, one)] {
+        if *supported.end() < LEVEL_MIN {
+            let text = format!(
+                "broker {behind} runs a version of Quorate before {OLDEST_RELEASE}: upgrade all \
+                 brokers to {OLDEST_RELEASE} first, or stop all of them and start each with the \
+                 version of broker {ahead}"
+            );
+            return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
+        }
         if cluster.start() > supported.end() {
             let text = format!(
                 "the cluster of broker {ahead} has feature level {}, broker {behind} supports at most \
@@ -215,6 +190,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use quorate_protocol::StorageId;
+    use quorate_storage::StartHistory;
 
     use super::*;
     use crate::peers::settings::Timings;
@@ -226,7 +202,7 @@ mod tests {
             name: format!("b{me}"),
             storage: StorageId::new(u128::from(me)),
             starts: StartHistory::new(1, vec![1]).unwrap(),
-            feature_levels: 1..=2,
+            feature_levels: 9..=10,
             members: Vec::new(),
             addresses: BTreeMap::new(),
             timings: Timings::default(),
@@ -237,7 +213,7 @@ mod tests {
         let expects = BrokerId::new(expects);
         hello(
             &config(2, cluster),
-            &(1..=2),
+            &(9..=10),
             expects,
             PeerPurpose::RAFT,
             HybridTime::new(0),
@@ -245,7 +221,7 @@ mod tests {
     }
 
     fn code(hello: &PeerHello) -> Option<ErrorCode> {
-        check(&config(1, "prod"), &(1..=2), hello)
+        check(&config(1, "prod"), &(9..=10), hello)
             .err()
             .map(|rejection| rejection.code)
     }
@@ -263,8 +239,8 @@ mod tests {
                 ..good.clone()
             },
             PeerHello {
-                feature_level_min: 3,
-                feature_level_max: 9,
+                feature_level_min: 11,
+                feature_level_max: 12,
                 ..good.clone()
             },
             PeerHello {
@@ -279,7 +255,7 @@ mod tests {
     #[test]
     fn ack_is_refused_when_broker_or_version_differ() {
         let own = config(2, "prod");
-        let levels = 1..=2;
+        let levels = 9..=10;
         let check = |id, ack: &PeerHelloAck| check_ack(&own, &levels, BrokerId::new(id), ack);
         let good = ack(
             &config(1, "prod"),
@@ -299,32 +275,35 @@ mod tests {
     fn ack_lists_only_frame_kinds_that_both_brokers_know() {
         let mut hello = greeting("prod", 1);
         hello.kinds = Bounded::clipped([(Kind::ENVELOPE, 7), (Kind::GREASE, 1)]);
-        let ack = ack(&config(1, "prod"), &(1..=2), &hello, HybridTime::new(0));
+        let ack = ack(&config(1, "prod"), &(9..=10), &hello, HybridTime::new(0));
         assert_eq!(ack.kinds.into_vec(), [(Kind::ENVELOPE, 1)]);
     }
 
-    /// Whether a broker of version 0.1 accepts these levels. It supports level 1 only.
-    fn is_accepted_by_0_1(hello: &PeerHello) -> bool {
-        (hello.feature_level_min..=hello.feature_level_max).contains(&1)
+    /// Why a broker with these levels refuses one whose newest level is `newest`.
+    fn refusal(levels: &Levels, newest: u16) -> Option<String> {
+        let older = PeerHello {
+            feature_level_min: 1,
+            feature_level_max: newest,
+            ..greeting("prod", 1)
+        };
+        let checked = check(&config(1, "prod"), levels, &older);
+        checked.err().map(|rejection| rejection.text)
     }
 
     #[test]
-    fn older_broker_is_accepted_until_the_level_rises() {
-        let older = PeerHello {
-            feature_level_max: 1,
-            ..greeting("prod", 1)
-        };
-        for (levels, accepted) in [(1..=2, true), (2..=2, false)] {
-            let own = config(1, "prod");
-            let purpose = PeerPurpose::RAFT;
-            let dialled = hello(&own, &levels, BrokerId::new(2), purpose, HybridTime::new(0));
-            assert_eq!(is_accepted_by_0_1(&dialled), accepted);
-            let checked = check(&own, &levels, &older).map_err(|rejection| rejection.text);
-            assert_eq!(checked.is_ok(), accepted);
-            if let Err(text) = checked {
-                let help = "broker 2 supports at most 1: install the version of broker 1 on it";
-                assert!(text.ends_with(help), "{text}");
-            }
+    fn broker_of_the_last_release_is_accepted_until_the_level_rises() {
+        assert_eq!(refusal(&(9..=10), 9), None);
+        let text = refusal(&(10..=10), 9).unwrap();
+        let help = "broker 2 supports at most 9: install the version of broker 1 on it";
+        assert!(text.ends_with(help), "{text}");
+    }
+
+    #[test]
+    fn older_broker_is_refused_with_both_ways_to_upgrade() {
+        for newest in 1..LEVEL_MIN {
+            let text = refusal(&(9..=10), newest).unwrap();
+            assert!(text.starts_with("broker 2 runs a version of Quorate before 0.9"));
+            assert!(text.contains("to 0.9 first, or stop all of them"), "{text}");
         }
     }
 }

@@ -29,18 +29,17 @@ pub(crate) struct Rejection {
 pub(crate) struct ProcessIdentity {
     pub(crate) storage: StorageId,
     pub(crate) incarnation: u64,
-    /// How often its data directory was started; `None` if the broker did not send it.
-    pub(crate) count: Option<u64>,
-    /// The newest of these starts; `None` from earlier releases.
-    pub(crate) starts: Option<StartHistory>,
+    /// The newest starts of its data directory.
+    pub(crate) starts: StartHistory,
 }
 
 impl ProcessIdentity {
     /// The start to persist for this process.
-    pub(crate) fn known_start(&self) -> Option<KnownStart> {
-        let start = self.starts.as_ref()?.current();
-        let storage = self.storage;
-        Some(KnownStart { storage, start })
+    pub(crate) fn known_start(&self) -> KnownStart {
+        KnownStart {
+            storage: self.storage,
+            start: self.starts.current(),
+        }
     }
 }
 
@@ -67,12 +66,8 @@ impl ProcessHistory {
             return Err(unknown_storage(member.id));
         }
         let start = start.filter(|start| start.storage == identity.storage);
-        let lacks = |start: KnownStart| match (&identity.starts, identity.count) {
-            (Some(starts), _) => starts.includes(start.start) == Some(false),
-            (None, Some(count)) => count < start.start.number,
-            (None, None) => false,
-        };
-        if start.is_some_and(lacks) || identity.count.is_some_and(|count| count < self.count) {
+        let lacks = |start: KnownStart| identity.starts.includes(start.start) == Some(false);
+        if start.is_some_and(lacks) || identity.starts.current().number < self.count {
             return Err(older_copy(member.id));
         }
         if self.fenced.contains(&identity.incarnation) {
@@ -90,7 +85,7 @@ impl ProcessHistory {
     /// Returns whether there was a previous one.
     pub(crate) fn admit(&mut self, identity: &ProcessIdentity) -> bool {
         self.set_storage(identity.storage);
-        self.count = self.count.max(identity.count.unwrap_or_default());
+        self.count = self.count.max(identity.starts.current().number);
         let older = self.incarnation.replace(identity.incarnation);
         let Some(older) = older.filter(|older| *older != identity.incarnation) else {
             return false;
@@ -172,21 +167,16 @@ mod tests {
         }
     }
 
-    const fn shown(storage: u128, incarnation: u64, count: u64) -> ProcessIdentity {
-        ProcessIdentity {
-            storage: StorageId::new(storage),
-            incarnation,
-            count: Some(count),
-            starts: None,
-        }
+    fn shown(storage: u128, incarnation: u64, count: u64) -> ProcessIdentity {
+        started(storage, count, &[incarnation])
     }
 
     /// A process on a directory whose newest starts have these ids.
     fn started(storage: u128, last: u64, ids: &[u64]) -> ProcessIdentity {
-        let starts = StartHistory::new(last, ids.to_vec()).unwrap();
         ProcessIdentity {
-            starts: Some(starts),
-            ..shown(storage, ids[ids.len() - 1], last)
+            storage: StorageId::new(storage),
+            incarnation: ids[ids.len() - 1],
+            starts: StartHistory::new(last, ids.to_vec()).unwrap(),
         }
     }
 
@@ -231,7 +221,7 @@ mod tests {
     fn older_copy_of_a_directory_is_rejected_at_every_start() {
         let history = ProcessHistory::default();
         let member = member(Some(7));
-        let newest = started(7, 4, &[11, 12, 13, 14]).known_start();
+        let newest = Some(started(7, 4, &[11, 12, 13, 14]).known_start());
         let check = |shown: &ProcessIdentity| code(history.check(&member, shown, newest));
         assert_eq!(check(&started(7, 4, &[11, 12, 13, 14])), None);
         assert_eq!(check(&started(7, 5, &[11, 12, 13, 14, 15])), None);
@@ -241,9 +231,6 @@ mod tests {
             copy.push(id);
             assert_eq!(check(&started(7, last, &copy)), fenced, "start {last}");
         }
-        // An earlier release sends only the number of starts.
-        assert_eq!(check(&shown(7, 9, 3)), fenced);
-        assert_eq!(check(&shown(7, 9, 5)), None);
         // This directory began to record its starts later than the start that was seen.
         assert_eq!(check(&started(7, 9, &[19])), None);
     }

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{BrokerId, Message, PeerStarts};
-use quorate_storage::{IoPool, KnownStart, KnownStarts};
+use quorate_storage::{IoPool, KnownStart, KnownStarts, StartHistory};
 use tokio::sync::oneshot;
 
 use crate::peers::fault::Fault;
-use crate::peers::greeting;
 use crate::peers::settings::GREETING_TIME_MAX;
 use crate::transport::FrameReceiver;
 
@@ -20,18 +19,14 @@ const _: () = assert!(
     "a greeting that has waited for the disk is still in time"
 );
 
-/// The `PeerStarts` frame after a greeting, if these features announce one.
-pub(crate) async fn receive(
-    receiver: &mut FrameReceiver,
-    features: u64,
-) -> Result<Option<PeerStarts>, Fault> {
-    if !greeting::starts_follow(features) {
-        return Ok(None);
-    }
+/// The start history that follows a greeting or its acknowledgement.
+pub(crate) async fn receive(receiver: &mut FrameReceiver) -> Result<StartHistory, Fault> {
     let Some(frame) = receiver.next().await? else {
         return Err(Fault::violation("the stream ended before PeerStarts"));
     };
-    Ok(Some(PeerStarts::decode_frame(&frame.header, &frame.body)?))
+    let starts = PeerStarts::decode_frame(&frame.header, &frame.body)?;
+    StartHistory::new(starts.last, starts.ids.into_vec())
+        .ok_or_else(|| Fault::violation("PeerStarts has no start, or more than its last number"))
 }
 
 /// Persists the newest known start of a broker's data directory, before the two brokers exchange

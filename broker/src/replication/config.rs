@@ -92,6 +92,8 @@ pub struct ReplicationConfig {
     pub snapshots_served_max: usize,
     /// All logs with [`Durability::Memory`]. Default: 1 GiB.
     pub memory_bytes_max: ByteSize,
+    /// Whether idle groups share one heartbeat for each pair of brokers. Default: no.
+    pub shares_heartbeats: bool,
 }
 
 const KIB: u64 = 1 << 10;
@@ -121,6 +123,7 @@ impl Default for ReplicationConfig {
             snapshots_received_max: 2,
             snapshots_served_max: 4,
             memory_bytes_max: ByteSize::new(1024 * MIB),
+            shares_heartbeats: false,
         }
     }
 }

@@ -44,16 +44,6 @@ pub(super) enum Rotation {
     End,
 }
 
-/// Whether the journal may be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Permission {
-    /// The cluster's feature level is too low, or not known yet.
-    NotYet,
-    Granted,
-    /// The shard has stopped.
-    Closed,
-}
-
 /// The state of the current generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Current {
@@ -71,7 +61,8 @@ pub(super) struct JournalPolicy {
     backlog_bytes: u64,
     /// What the journal has taken since a log was last flushed for its backlog.
     bytes_since_early_flush: u64,
-    permission: Permission,
+    /// The shard has stopped.
+    is_closed: bool,
     disk_low: bool,
     /// The group of the last small write, and how many it has had in a row.
     streak: Option<(GroupId, u32)>,
@@ -117,7 +108,7 @@ impl JournalPolicy {
             generation_bytes: storage.threshold("journal length", 64 << 10, GENERATION_BYTES),
             backlog_bytes: storage.threshold("journal backlog", 4 << 10, BACKLOG_BYTES),
             bytes_since_early_flush: 0,
-            permission: Permission::NotYet,
+            is_closed: false,
             disk_low: false,
             streak: None,
             current: Current::Unavailable,
@@ -137,18 +128,12 @@ impl JournalPolicy {
         self.generation_age
     }
 
-    pub(super) fn permit(&mut self) {
-        if self.permission == Permission::NotYet {
-            self.permission = Permission::Granted;
-        }
-    }
-
     pub(super) const fn close(&mut self) {
-        self.permission = Permission::Closed;
+        self.is_closed = true;
     }
 
-    pub(super) fn is_closed(&self) -> bool {
-        self.permission == Permission::Closed
+    pub(super) const fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// A disk with little space gives none to the journal.
@@ -171,7 +156,7 @@ impl JournalPolicy {
 
     fn is_useful(&self) -> bool {
         let shared = self.streak.is_some_and(|(_, count)| count < ALONE_AFTER);
-        shared && self.permission == Permission::Granted && !self.disk_low
+        shared && !self.is_closed && !self.disk_low
     }
 
     /// Whether the journal is in use, and small writes add up to a high rate.
@@ -294,7 +279,6 @@ mod tests {
 
     fn in_use() -> JournalPolicy {
         let mut policy = JournalPolicy::new(&SimulatedStorage::inline(), true);
-        policy.permit();
         assert_eq!(policy.write(A), None);
         assert_eq!(policy.write(B), Some(Rotation::Begin));
         assert!(!policy.accepts());
@@ -306,13 +290,6 @@ mod tests {
     fn finish(policy: &mut JournalPolicy, rotation: Rotation) {
         policy.switched(rotation == Rotation::Begin);
         policy.rotated(true, rotation == Rotation::End);
-    }
-
-    #[test]
-    fn journal_is_not_created_without_permission() {
-        let mut policy = JournalPolicy::new(&SimulatedStorage::inline(), true);
-        assert_eq!([policy.write(A), policy.write(B)], [None, None]);
-        assert!(!policy.accepts() && !policy.needs_ticks());
     }
 
     #[test]
@@ -424,7 +401,6 @@ mod tests {
     #[test]
     fn rotation_without_space_is_repeated_only_after_a_while() {
         let mut policy = JournalPolicy::new(&SimulatedStorage::inline(), true);
-        policy.permit();
         policy.write(A);
         assert_eq!(policy.write(B), Some(Rotation::Begin));
         policy.rotated(false, true);

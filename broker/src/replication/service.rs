@@ -6,7 +6,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -92,7 +91,6 @@ pub(super) struct ReplicationCore<M: StateMachine> {
     routes: Arc<Routes>,
     closing: Arc<Mutex<BTreeMap<GroupId, oneshot::Sender<()>>>>,
     halted: Arc<Halted>,
-    broker_heartbeats: Arc<AtomicBool>,
     stop: CancellationToken,
     stopped: watch::Receiver<bool>,
 }
@@ -221,7 +219,6 @@ impl<M: StateMachine> Replication<M> {
             routes,
             closing: Arc::default(),
             halted: Arc::new(Halted::default()),
-            broker_heartbeats: Arc::default(),
             stop: CancellationToken::new(),
             stopped,
             config: config.clone(),
@@ -241,7 +238,6 @@ impl<M: StateMachine> Replication<M> {
             now: environment.now,
             closing: Arc::clone(&core.closing),
             halted: Arc::clone(&core.halted),
-            broker_heartbeats: Arc::clone(&core.broker_heartbeats),
             ticker: match &environment.peers {
                 Some((peers, _)) => peers.ticker(config.tick),
                 None => ticker(Duration::ZERO, config.tick),
@@ -327,23 +323,6 @@ impl<M: StateMachine> Replication<M> {
     /// The limit on what this broker copies to learners.
     pub(crate) fn copy_throttle(&self) -> &CopyThrottle {
         self.0.transfers.throttle()
-    }
-
-    /// Lets small writes of several groups share one flush of the journal, which only feature level
-    /// 3 can read.
-    pub fn permit_journal(&self) {
-        self.0.io.permit_journal();
-    }
-
-    /// Lets a leader that lacks the checkpoint at the start of its log send a later one.
-    pub(crate) fn permit_later_checkpoints(&self) {
-        self.0.transfers.permit_later_checkpoints();
-    }
-
-    /// Lets idle groups share one heartbeat for each pair of brokers, which only feature level 4
-    /// understands.
-    pub(crate) fn permit_broker_heartbeats(&self) {
-        self.0.broker_heartbeats.store(true, Ordering::Relaxed);
     }
 
     /// The state of all groups that are led here, at one moment.

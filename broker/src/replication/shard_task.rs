@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, HybridTime};
@@ -50,8 +49,6 @@ pub(super) struct ShardTaskParts<M: StateMachine> {
     /// Callers that wait until the shard has dropped a group.
     pub(super) closing: Arc<Mutex<BTreeMap<GroupId, oneshot::Sender<()>>>>,
     pub(super) halted: Arc<Halted>,
-    /// Whether all brokers understand broker heartbeats.
-    pub(super) broker_heartbeats: Arc<AtomicBool>,
     pub(super) ticker: Interval,
 }
 
@@ -137,9 +134,6 @@ impl<M: StateMachine> ShardTask<M> {
             self.parts
                 .shard
                 .set_round_trip(self.parts.outbox.longest_round_trip());
-            if self.parts.broker_heartbeats.load(Ordering::Relaxed) {
-                self.parts.shard.permit_broker_heartbeats();
-            }
         }
     }
 

@@ -13,7 +13,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_net::clients::ListedConnection;
 use quorate_net::memory::Purpose;
-use quorate_protocol::internal::levels::COPY_LEVEL;
 use quorate_protocol::{
     Access, ConsumerGroupId, Copied, CopyState, CopyStateParams, CopyStep, Credit, ErrorCode, Kind,
     Message, Permission, PositionPiece, PositionPieces, RecordBatch, StreamAccept, StreamOpen,
@@ -87,7 +86,6 @@ pub(super) async fn serve(
     let check = || ready(session.check_stream(Access::to(Permission::ManageCluster)));
     let _managing = session.confirmed(check).await?;
     let (partition, _grant) = led_partition(session, opened).await?;
-    session.require_feature_level(COPY_LEVEL).await?;
     let (state, _) = partition.copy_state(false).await.map_err(Refusal::from)?;
     let copying = partition.copy_status().check_copying();
     copying.map_err(|refusal| Refusal::new(refusal.code, refusal.detail))?;

@@ -139,21 +139,3 @@ async fn running_client_refuses_a_new_cluster_of_the_same_name() {
     );
     run.kill();
 }
-
-#[quorate_tests::test]
-async fn upgraded_cluster_gets_its_id_with_the_feature_level() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 2);
-    let mut runs = brokers.start_cluster(1).await;
-    brokers.client(&runs[0]).await.create_topic("orders").await;
-    runs.pop().unwrap().drain();
-    brokers.set_newest_level(1, 3);
-    runs.push(brokers.begin(1, InitMode::Open, &[]));
-    runs[0].ready().await.unwrap();
-    assert_eq!(cluster_id(&brokers, &runs).await, None);
-    let finalize = change(ClusterChangeKind::FINALIZE, 1, &brokers);
-    let mut client = brokers.client(&runs[0]).await;
-    let _: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &finalize).await;
-    eventually("a cluster id", async || cluster_id(&brokers, &runs).await).await;
-    runs.into_iter().for_each(BrokerRun::kill);
-}

@@ -102,9 +102,8 @@ async fn owner_repeats_later_records_and_keeps_a_parked_one() {
 }
 
 #[quorate_tests::test]
-async fn level_five_resets_one_partition_and_refuses_a_replay() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 5);
+async fn reset_of_one_partition_leaves_the_others() {
+    let brokers = Brokers::new(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -121,7 +120,6 @@ async fn level_five_resets_one_partition_and_refuses_a_replay() {
         as_previewed(reset(Start::Latest).topic("jobs").partition(1)).await,
         [0, 3, 0, 0]
     );
-    let replay = admin.replay_group("crew", Start::Earliest);
     for (request, code) in [
         (
             reset(Start::Latest).partition(0),
@@ -131,32 +129,11 @@ async fn level_five_resets_one_partition_and_refuses_a_replay() {
             reset(Start::Latest).topic("jobs").partition(2),
             ErrorCode::UNKNOWN_PARTITION,
         ),
-        (replay, ErrorCode::FEATURE_NOT_FINALIZED),
     ] {
         assert_eq!(request.await.unwrap_err().code(), code);
     }
     let partitions = admin.group("crew").await.unwrap().partitions;
     assert!(partitions.iter().map(|at| at.lag).eq([3, 0]));
-}
-
-#[quorate_tests::test]
-async fn replay_in_key_order_ends_later_leases_at_level_six() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 6);
-    let runs = brokers.start_cluster(1).await;
-    let client = brokers.application(&runs).await;
-    client.admin().create_topic("jobs").await.unwrap();
-    publish(&client, (0..3).map(|_| Message::new("x").key("a"))).await;
-    let mut group = member(&client, "key").await.unwrap();
-    finish(&mut group, &[0]).await;
-    let receipt = next(&mut group).await.into_receipt().unwrap();
-    client.settle("key").hold(receipt, HOUR).await.unwrap();
-    client.admin().replay_group("key", at(0)).await.unwrap();
-    let late = client.settle("key").ack(receipt).await.unwrap();
-    assert_eq!(late.lost, [receipt]);
-    for offset in 0..3 {
-        finish(&mut group, &[offset]).await;
-    }
 }
 
 #[quorate_tests::test]

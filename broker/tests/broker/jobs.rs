@@ -353,9 +353,8 @@ async fn pages_merge_the_partitions_of_all_brokers_by_age() {
 }
 
 #[quorate_tests::test]
-async fn monitor_sees_no_contents_and_changes_need_level_six() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 5);
+async fn monitor_sees_no_contents_and_changes_no_job() {
+    let brokers = Brokers::new(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -366,10 +365,7 @@ async fn monitor_sees_no_contents_and_changes_need_level_six() {
     let mut group = member(&client, "none").await.unwrap();
     next(&mut group).await.reject("alice has no account");
     let monitor = brokers.application_of(&runs, Role::Client, "watch").await;
-    for (viewer, is_hidden, refusal) in [
-        (&client, false, ErrorCode::FEATURE_NOT_FINALIZED),
-        (&monitor, true, ErrorCode::AUTHORIZATION_FAILED),
-    ] {
+    for (viewer, is_hidden) in [(&client, false), (&monitor, true)] {
         let job = listed(viewer, "none", &[(0, Parked)]).await.remove(0);
         let parked = viewer.admin().list_parked("none", None).await.unwrap();
         assert_eq!(parked.records[0].attempts, Some(1));
@@ -380,9 +376,9 @@ async fn monitor_sees_no_contents_and_changes_need_level_six() {
             parked.records[0].reason.as_deref() == Some(""),
         ];
         assert_eq!(hidden, [is_hidden; 4]);
-        let refused = viewer.admin().finish_job("none", &at(0)).await;
-        assert_eq!(refused.unwrap_err().code(), refusal);
     }
+    let refused = monitor.admin().finish_job("none", &at(0)).await;
+    assert_eq!(refused.unwrap_err().code(), ErrorCode::AUTHORIZATION_FAILED);
 }
 
 #[quorate_tests::test]

@@ -5,27 +5,25 @@ use std::collections::BTreeMap;
 use quorate_broker::InitMode;
 use quorate_protocol::{
     Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind, ClusterChanged,
-    ClusterStatus, ErrorCode, Op, PartitionId, Text,
+    ClusterStatus, ErrorCode, FEATURE_LEVELS, LEVEL_MIN, Op, PartitionId, Text,
 };
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::client::Client;
 
-/// Three brokers, each of the earlier version (feature level 1) or of this one.
+const NEWEST: u16 = *FEATURE_LEVELS.end();
+
+/// Three brokers, each of the last release or of this version.
 struct Upgrade {
     brokers: Brokers,
     runs: BTreeMap<u16, BrokerRun>,
 }
 
 impl Upgrade {
-    /// Starts a cluster of the earlier version.
+    /// Starts a cluster of the last release.
     async fn start() -> Self {
-        Self::start_at(1).await
-    }
-
-    async fn start_at(level: u16) -> Self {
         let mut brokers = Brokers::new(3);
-        (1..=3).for_each(|id| brokers.set_newest_level(id, level));
+        (1..=3).for_each(|id| brokers.set_newest_level(id, LEVEL_MIN));
         let runs = (1..).zip(brokers.start_cluster(3).await).collect();
         Self { brokers, runs }
     }
@@ -78,75 +76,40 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
     let mut client = upgrade.client(1).await;
     let topic = client.create_topic("orders").await;
     for id in [1, 2] {
-        upgrade.restart(id, 2).await.unwrap();
+        upgrade.restart(id, NEWEST).await.unwrap();
     }
     let mut client = upgrade.client(2).await;
     let (code, text) = finalize(&mut client).await.unwrap_err();
     assert_eq!(code, ErrorCode::PRECONDITION_FAILED);
     assert!(text.starts_with("broker 3 (broker-3) supports"), "{text}");
 
-    upgrade.restart(1, 1).await.unwrap();
+    upgrade.restart(1, LEVEL_MIN).await.unwrap();
     let mut client = upgrade.client(1).await;
     let status = status_when(&mut client, all_up).await;
-    assert_eq!(status.feature_level, 1);
+    assert_eq!(status.feature_level, LEVEL_MIN);
     assert_eq!(client.topic_id("orders").await, topic);
 
     for id in [1, 3] {
-        upgrade.restart(id, 2).await.unwrap();
+        upgrade.restart(id, NEWEST).await.unwrap();
     }
     let mut client = upgrade.client(3).await;
     assert_eq!(finalize(&mut client).await, Ok(true));
     assert_eq!(finalize(&mut client).await, Ok(false));
     let status = status_when(&mut client, all_up).await;
-    assert_eq!(status.feature_level, 2);
+    assert_eq!(status.feature_level, NEWEST);
 
     let mut client = upgrade.client(1).await;
     let file = upgrade.brokers.data_dir(1).join("level");
-    status_when(&mut client, |_| file.exists()).await;
-    let refused = upgrade.restart(1, 1).await.unwrap_err();
-    let cause = "has feature level 2, but this version supports at most 1";
-    assert!(refused.contains(cause), "{refused}");
+    let is_stored = |text: String| text.starts_with(&NEWEST.to_string());
+    status_when(&mut client, |_| {
+        std::fs::read_to_string(&file).is_ok_and(is_stored)
+    })
+    .await;
+    let refused = upgrade.restart(1, LEVEL_MIN).await.unwrap_err();
+    let cause =
+        format!("has feature level {NEWEST}, but this version supports at most {LEVEL_MIN}");
+    assert!(refused.contains(&cause), "{refused}");
     upgrade.runs.into_values().for_each(BrokerRun::kill);
-}
-
-#[quorate_tests::test]
-async fn upgraded_cluster_keeps_its_replicas_and_finalize_says_so() {
-    let mut upgrade = Upgrade::start().await;
-    upgrade.client(1).await.create_topic("orders").await;
-    for id in 1..=3 {
-        upgrade.restart(id, 3).await.unwrap();
-    }
-    status_when(&mut upgrade.client(1).await, all_up).await;
-    let runs: Vec<_> = upgrade.runs.into_values().collect();
-    let admin = upgrade.brokers.application(&runs[..1]).await.admin();
-    let refused = admin.balance().await.unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::FEATURE_NOT_FINALIZED);
-    let detail = admin.finalize().await.unwrap().detail;
-    assert!(detail.contains("balance set replicas=on"), "{detail}");
-    let report = admin.balance().await.unwrap();
-    assert!(!report.settings.replicas && report.settings.leaders);
-    assert!(
-        report.blocked[0].contains("no replica is moved"),
-        "{report:?}"
-    );
-    runs.into_iter().for_each(BrokerRun::kill);
-}
-
-#[quorate_tests::test]
-async fn finalize_is_silent_on_a_balancer_that_runs_already() {
-    let mut upgrade = Upgrade::start_at(4).await;
-    upgrade.client(1).await.create_topic("orders").await;
-    for id in 1..=3 {
-        upgrade.restart(id, 5).await.unwrap();
-    }
-    status_when(&mut upgrade.client(1).await, all_up).await;
-    let runs: Vec<_> = upgrade.runs.into_values().collect();
-    let admin = upgrade.brokers.application(&runs[..1]).await.admin();
-    let finalized = admin.finalize().await.unwrap();
-    assert!(finalized.changed);
-    assert!(!finalized.detail.contains("balancer"), "{finalized:?}");
-    assert!(admin.balance().await.unwrap().settings.replicas);
-    runs.into_iter().for_each(BrokerRun::kill);
 }
 
 #[quorate_tests::test]
@@ -154,11 +117,14 @@ async fn cluster_without_topics_finalizes_its_upgrade_itself() {
     let mut upgrade = Upgrade::start().await;
     for id in 1..=3 {
         let mut client = upgrade.client(id).await;
-        assert_eq!(status_when(&mut client, all_up).await.feature_level, 1);
-        upgrade.restart(id, 2).await.unwrap();
+        assert_eq!(
+            status_when(&mut client, all_up).await.feature_level,
+            LEVEL_MIN
+        );
+        upgrade.restart(id, NEWEST).await.unwrap();
     }
     let mut client = upgrade.client(1).await;
-    status_when(&mut client, |status| status.feature_level == 2).await;
+    status_when(&mut client, |status| status.feature_level == NEWEST).await;
     upgrade.runs.into_values().for_each(BrokerRun::kill);
 }
 
@@ -169,45 +135,25 @@ async fn new_cluster_has_the_newest_feature_level() {
     for run in &runs {
         let mut client = brokers.client(run).await;
         let status = status_when(&mut client, |_| true).await;
-        assert_eq!(status.feature_level, 10);
+        assert_eq!(status.feature_level, NEWEST);
     }
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
 #[quorate_tests::test]
-async fn group_is_refused_until_the_upgrade_is_finalized() {
-    let mut upgrade = Upgrade::start().await;
-    upgrade.client(1).await.create_topic("orders").await;
-    for id in 1..=3 {
-        upgrade.restart(id, 2).await.unwrap();
+async fn journal_is_used_on_a_disk_that_is_low_only_by_its_percentage() {
+    let mut brokers = Brokers::new(1);
+    brokers.set("storage.disk_warn_percent", "50");
+    let runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    let create = client.admin().create_topic("orders").partitions(4);
+    create.await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    for number in 0..100 {
+        let message = quorate::Message::new("x").partition(number % 4);
+        let delivery = producer.send(message).await.unwrap();
+        delivery.await.unwrap();
     }
-    let runs: Vec<_> = upgrade.runs.into_values().collect();
-    let application = upgrade.brokers.application(&runs).await;
-    let joining = application.group("billing").topics(["orders"]);
-    let refused = joining.await.unwrap_err().to_string();
-    assert!(refused.contains("quorate cluster finalize"), "{refused}");
-    runs.into_iter().for_each(BrokerRun::kill);
-}
-
-/// An earlier version would start without the entries that only the journal has.
-#[quorate_tests::test]
-async fn journal_is_used_only_at_level_3() {
-    for level in [2, 3] {
-        let mut brokers = Brokers::new(1);
-        brokers.set_newest_level(1, level);
-        // A disk that is low only by its percentage changes nothing.
-        brokers.set("storage.disk_warn_percent", "50");
-        let runs = brokers.start_cluster(1).await;
-        let client = brokers.application(&runs).await;
-        let create = client.admin().create_topic("orders").partitions(4);
-        create.await.unwrap();
-        let producer = client.producer("orders").await.unwrap();
-        let journal = brokers.data_dir(1).join("state/partitions-journal");
-        for number in 0..100 {
-            let message = quorate::Message::new("x").partition(number % 4);
-            let delivery = producer.send(message).await.unwrap();
-            delivery.await.unwrap();
-        }
-        assert_eq!(journal.exists(), level == 3);
-    }
+    let journal = brokers.data_dir(1).join("state/partitions-journal");
+    assert!(journal.exists());
 }

@@ -10,7 +10,6 @@ use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::Role;
 use quorate_tests::{eventually, with_long_timeouts};
 
-use crate::brokers::Brokers;
 use crate::renewal::issue;
 use crate::world::{Site, connect};
 
@@ -401,21 +400,6 @@ async fn administrators_change_quotas_and_a_restart_keeps_them() {
     let history = admin.history(TEAM).await.unwrap();
     let actions: Vec<_> = history.iter().map(|entry| entry.action.as_str()).collect();
     assert_eq!(actions, ["quota.set", "quota.set", "quota.remove"]);
-}
-
-#[quorate_tests::test]
-async fn quotas_need_feature_level_3() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 2);
-    let runs = brokers.start_cluster(1).await;
-    let admin = brokers.application(&runs).await.admin();
-    let refused = admin.set_quota(TEAM).publish(KIB).await.unwrap_err();
-    assert_eq!(
-        refused.code(),
-        ErrorCode::FEATURE_NOT_FINALIZED,
-        "{refused}"
-    );
-    assert!(admin.quotas().await.unwrap().quotas.is_empty());
 }
 
 #[quorate_tests::test]

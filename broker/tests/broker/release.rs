@@ -98,13 +98,13 @@ async fn delayed_record_that_keeps_a_queue_raises_an_alarm() {
 }
 
 /// A partition is added on another broker while a group has no member.
-async fn check_new_partition(level: u16, replicas: u32) {
-    let mut brokers = Brokers::new(3);
-    (1..=3).for_each(|id| brokers.set_newest_level(id, level));
+#[quorate_tests::test]
+async fn new_partition_waits_for_the_groups_of_other_brokers() {
+    let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
-    let create = admin.create_topic("jobs").replicas(replicas);
+    let create = admin.create_topic("jobs").replicas(1);
     create.await.unwrap();
     // A group of another topic blocks nothing.
     admin.create_topic("mails").replicas(3).await.unwrap();
@@ -122,14 +122,4 @@ async fn check_new_partition(level: u16, replicas: u32) {
     assert!(text.contains("group slow consumes the topic"), "{text}");
     work(join(&client, "slow", false).await, JOBS).await;
     released(&client, 1).await;
-}
-
-#[quorate_tests::test]
-async fn new_partition_waits_for_the_groups_of_other_brokers() {
-    check_new_partition(3, 1).await;
-}
-
-#[quorate_tests::test]
-async fn new_partition_waits_for_its_groups_during_an_upgrade() {
-    check_new_partition(2, 3).await;
 }

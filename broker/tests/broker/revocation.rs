@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quorate::{Client, ErrorCode};
 use quorate_broker::audit::{AuditEvent, AuditLog};
 use quorate_broker::{Broker, Environment, InitMode};
-use quorate_certs::{Role, SigningRequest};
+use quorate_certs::Role;
 use quorate_tests::{client_builder, with_long_timeouts};
 
 use crate::brokers::Brokers;
@@ -210,29 +210,6 @@ async fn broker_without_a_majority_renews_nothing() {
     impatient.renew_certificate().await.unwrap_err();
     drop((client, impatient));
     last.kill();
-}
-
-#[quorate_tests::test]
-async fn revocation_at_level_2_keeps_bans_and_names_tokens() {
-    let mut brokers = Brokers::new(1);
-    let authorities = brokers.authorities();
-    brokers.set("authority.dir", authorities.to_str().unwrap());
-    brokers.set_newest_level(1, 2);
-    let runs = brokers.start_cluster(1).await;
-    let client = brokers.application(&runs).await;
-    let admin = client.admin();
-    let mut ids = Vec::new();
-    for holder in ["admin/leaver", "admin/laptop"] {
-        let request = SigningRequest::create().unwrap().request;
-        ids.push(admin.create_join_token(holder, &request).await.unwrap().id);
-    }
-    let report = admin.revoke("admin/leaver").ban().report().await.unwrap();
-    let open = admin.join_tokens().await.unwrap();
-    assert_eq!((report.withdrawn[0].id, open[0].id), (ids[0], ids[1]));
-    assert_eq!(report.left_open, Some(open));
-    assert!(admin.revoke("admin/leaver").await.unwrap().banned);
-    client.renew_certificate().await.unwrap();
-    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
 }
 
 #[quorate_tests::test]

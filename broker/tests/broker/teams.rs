@@ -402,35 +402,6 @@ async fn reserved_name_ends_the_members_of_others() {
 }
 
 #[quorate_tests::test]
-async fn groups_need_all_topics_until_an_upgrade_is_finalized() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 2);
-    let teams = Teams::start(brokers, 1).await;
-    let a = teams.client("a/one").await;
-    teams.work(&a, "billing", "a.jobs", &[]).await.close().await;
-    assert_denied(&a.admin().groups().await.unwrap_err(), "cluster finalize");
-    assert_denied(
-        &a.admin().delete_group("billing").await.unwrap_err(),
-        "cluster finalize",
-    );
-    a.admin()
-        .reset_group("billing", Start::Earliest)
-        .topic("a.jobs")
-        .await
-        .unwrap();
-    let reserve = teams
-        .admin
-        .admin()
-        .change_access()
-        .allow("client/a/*", "consume", "group:a.*");
-    let refused = reserve.await.unwrap_err();
-    assert!(
-        refused.to_string().contains("cluster finalize"),
-        "{refused}"
-    );
-}
-
-#[quorate_tests::test]
 async fn broker_decides_for_the_caller_that_a_gateway_names() {
     let teams = Teams::start(Brokers::new(1), 1).await;
     let gateway = connect(&teams.runs, &teams.brokers.certificate_of(1)).await;

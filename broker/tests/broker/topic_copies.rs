@@ -657,9 +657,8 @@ async fn writer_continues_with_the_next_leader() {
 }
 
 #[quorate_tests::test]
-async fn copies_need_an_administrator_and_level_3() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 2);
+async fn copies_need_an_administrator() {
+    let brokers = Brokers::new(1);
     let runs = brokers.start_cluster(1).await;
     let other = brokers
         .application_of(&runs, Role::Client, "app")
@@ -672,7 +671,7 @@ async fn copies_need_an_administrator_and_level_3() {
     };
     site.client.admin().create_topic("orders").await.unwrap();
     site.publish("orders", 0..2).await;
-    let (topic, copies) = (site.definition("orders").await, site.client.copies());
+    let topic = site.definition("orders").await;
     let (own, foreign) = (
         site.partition("orders").await,
         other.partition("orders", topic.id, 0),
@@ -682,26 +681,17 @@ async fn copies_need_an_administrator_and_level_3() {
         name: "crew".to_owned(),
         ..GroupDefinition::default()
     };
-    for (copies, partition, kind) in [
-        (copies, own, ErrorKind::FeatureNotFinalized),
-        (
-            other.clone(),
-            foreign.clone(),
-            ErrorKind::AuthorizationFailed,
-        ),
-    ] {
-        let errors = [
-            copies.create("copy", &topic).await.err(),
-            copies.promote("orders", topic.id).await.err(),
-            copies.restore_group(&group, true).await.err(),
-            partition.writer().await.err(),
-        ];
-        assert_eq!(errors.map(|error| error.unwrap().kind()), [kind; 4]);
-    }
-    let errors = [foreign.state().await.err(), other.groups().await.err()];
+    let errors = [
+        other.create("copy", &topic).await.err(),
+        other.promote("orders", topic.id).await.err(),
+        other.restore_group(&group, true).await.err(),
+        other.groups().await.err(),
+        foreign.writer().await.err(),
+        foreign.state().await.err(),
+    ];
     assert_eq!(
         errors.map(|error| error.unwrap().kind()),
-        [ErrorKind::AuthorizationFailed; 2]
+        [ErrorKind::AuthorizationFailed; 6]
     );
 }
 

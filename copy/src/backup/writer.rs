@@ -92,8 +92,7 @@ impl BackupWriter {
         TopicWriter::resume(self, id, earlier, round_us).await
     }
 
-    /// From now on, binds each encrypted block to its place. Version 0.4 cannot read or continue
-    /// an encrypted backup afterwards.
+    /// From now on, binds each encrypted block to its place.
     ///
     /// # Errors
     /// The store cannot be written.

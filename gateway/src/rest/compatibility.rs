@@ -128,7 +128,7 @@ async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicList>,
         name: topic.name,
         subscribers: topic.subscribers,
     };
-    let topics = app.visible_topics(&caller).await?;
+    let topics = app.admin_for(&caller).topics().await?;
     let topics = topics.into_iter().map(line).collect();
     Ok(Json(TopicList { topics }))
 }
@@ -160,7 +160,7 @@ async fn stats(State(app): State<App>, caller: Caller) -> Result<Json<Stats>, Pr
         };
         (topic.name, counts)
     };
-    let topics = app.visible_topics(&caller).await?;
+    let topics = app.admin_for(&caller).topics().await?;
     let topics = topics.into_iter().map(counts).collect();
     Ok(Json(Stats { topics }))
 }

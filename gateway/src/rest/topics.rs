@@ -50,7 +50,7 @@ pub(super) fn routes() -> Routes {
 ///
 /// * status 200: The topics, sorted by name.
 async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicsView>, Problem> {
-    let topics = app.visible_topics(&caller).await?;
+    let topics = app.admin_for(&caller).topics().await?;
     Ok(Json(TopicsView::from(topics.as_slice())))
 }
 

@@ -269,28 +269,6 @@ fn receipt(text: &str) -> Result<LoanReceipt, Problem> {
     text.parse::<LoanReceipt>().map_err(Problem::invalid)
 }
 
-/// Refuses to settle records of topics that the caller may not use, unless the brokers check that.
-/// Receipts name topics by their ids.
-async fn authorize_settle(app: &App, caller: &Caller, request: &Settle) -> Result<(), Problem> {
-    if app.host().brokers_know_callers() || app.check_following(caller, "*").is_ok() {
-        return Ok(());
-    }
-    let receipts = request.receipts().map(receipt);
-    let ids = receipts.map(|receipt| Ok(receipt?.topic()));
-    let ids: BTreeSet<_> = ids.collect::<Result<_, Problem>>()?;
-    let topics = app.unrestricted_client().admin().topics().await?;
-    // The brokers refuse receipts of deleted topics.
-    for topic in topics.iter().filter(|topic| ids.contains(&topic.id)) {
-        let spec = rpc::ANSWER_LEASES.spec;
-        app.authorize(
-            caller,
-            spec.audit_name,
-            Access::to(spec.permission).on(&topic.name),
-        )?;
-    }
-    Ok(())
-}
-
 /// Settles records by their receipts. Any gateway of the cluster accepts them.
 ///
 /// * status 200: What was settled.
@@ -301,7 +279,6 @@ async fn settle(
     body: JsonBody<Settle>,
 ) -> Result<Json<SettledView>, Problem> {
     let (request, _permit) = body.read(SETTLE_BYTES_MAX).await?;
-    authorize_settle(&app, &caller, &request).await?;
     let mut settling = app.client_for(&caller).settle(&group);
     for text in &request.ack {
         settling = settling.ack(receipt(text)?);

@@ -313,10 +313,6 @@ impl Host for TestHost {
         self.authorize(caller, access.permission.name(), access)
     }
 
-    fn brokers_know_callers(&self) -> bool {
-        false
-    }
-
     fn confirm_current(&self) -> StoreFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }

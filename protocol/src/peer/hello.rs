@@ -8,7 +8,7 @@ use crate::kind::Kind;
 use crate::message::{DecodeError, Message, decode_fields, encode_fields, messages};
 use crate::wire_code::wire_code;
 
-/// The feature of brokers that send and understand [`PeerStarts`].
+/// The bit in `features` that announces [`PeerStarts`]. Every broker sets it.
 pub const STARTS_FEATURE: u64 = 1;
 
 /// The first bytes of a connection's first body.
@@ -80,9 +80,8 @@ pub struct PeerHelloAck {
     pub now: HybridTime,
 }
 
-/// The latest starts of a broker's data directory. Sent after [`PeerHello`] and [`PeerHelloAck`] if
-/// their features have [`STARTS_FEATURE`], so that the receiver can detect an older copy of the
-/// directory.
+/// The latest starts of a broker's data directory. Sent after [`PeerHello`] and [`PeerHelloAck`],
+/// so that the receiver can detect an older copy of the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStarts {
     /// The number of the last start.

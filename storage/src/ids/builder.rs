@@ -124,11 +124,10 @@ pub(super) fn write_table(
     directory: &IdDirectory,
     first: Offset,
     new: &NewIds,
-    filter: FilterSize,
 ) -> Result<IdTable, Fault> {
     let shape = TableShape {
         tag: directory.tag,
-        filter,
+        filter: FilterSize::default(),
         first,
         end: new.end,
         ids: new.count,

@@ -11,7 +11,6 @@ use quorate_protocol::{GroupTag, HybridTime, Offset};
 
 use super::builder::write_table;
 use super::directory::{IdDirectory, IdStart};
-use super::filter::FilterSize;
 use super::merge::{IdMergeLimits, TableMerge};
 use super::records::NewIds;
 use super::table::IdTable;
@@ -36,7 +35,6 @@ struct IdRequests {
     urgent: bool,
     start: IdStart,
     limits: IdMergeLimits,
-    filter: FilterSize,
     /// A step is submitted or running.
     running: bool,
     /// The last step has failed. Work resumes with [`IdFiles::retry`].
@@ -151,11 +149,6 @@ impl IdFiles {
             requests.new = Some(Arc::new(new)).filter(|new| new.count > 0);
             requests.limits = limits;
         });
-    }
-
-    /// Gives new and merged tables the filter of feature level 8, until the log is closed.
-    pub fn use_larger_filters(&self) {
-        self.requests.lock().filter = FilterSize::Bits16;
     }
 
     /// Says that the table which is being added cannot wait for space any longer. If the volume is
@@ -286,8 +279,7 @@ impl IdFiles {
                 self.remove_unused(worker)?;
             }
         } else {
-            let filter = self.requests.lock().filter;
-            worker.merge = TableMerge::begin(&self.directory, &tables.tables, limits, filter)?;
+            worker.merge = TableMerge::begin(&self.directory, &tables.tables, limits)?;
             return Ok(worker.merge.is_some());
         }
         Ok(true)
@@ -319,8 +311,7 @@ impl IdFiles {
         tables: &IdTables,
         new: &NewIds,
     ) -> Result<(), Fault> {
-        let filter = self.requests.lock().filter;
-        let written = write_table(&self.directory, tables.end(), new, filter);
+        let written = write_table(&self.directory, tables.end(), new);
         let lacks_space =
             matches!(&written, Err(Fault::Temporary { source, .. }) if is_full(source));
         if lacks_space && worker.merge.is_none() && self.requests.lock().urgent {

@@ -35,10 +35,11 @@ pub(super) fn hash(id: MessageId, tag: GroupTag) -> u64 {
 /// The size of a table's filter. Its number is the version of the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum FilterSize {
-    /// About 0.42 % of the ids that the table lacks pass, and each of those costs a read.
-    #[default]
+    /// About 0.42 % of the ids that the table lacks pass, and each of those costs a read. Only
+    /// stored tables have it.
     Bits12 = 1,
-    /// About 0.09 % pass. From feature level 8 on.
+    /// About 0.09 % pass.
+    #[default]
     Bits16 = 2,
 }
 

@@ -94,7 +94,6 @@ pub struct DeviceCheck {
     position: CheckPosition,
     /// The page cache may have what a reader has failed on.
     releases_cache: bool,
-    accepts_later_checkpoint: bool,
 }
 
 impl DeviceCheck {
@@ -108,15 +107,7 @@ impl DeviceCheck {
             files,
             position: CheckPosition::start(),
             releases_cache: matches!(scope, CheckScope::File(_)),
-            accepts_later_checkpoint: false,
         }
-    }
-
-    /// Sets whether a snapshot may carry a later checkpoint if that at its start is missing.
-    #[must_use]
-    pub const fn accepting_later_checkpoint(mut self, accepts: bool) -> Self {
-        self.accepts_later_checkpoint = accepts;
-        self
     }
 
     /// Reads the files by descending name, beginning at `first` if an earlier check got that far.
@@ -228,8 +219,7 @@ impl DeviceCheck {
         let names = names.map_err(|error| ReadError::io(path, error))?;
         let mut indices = names.iter().filter_map(|one| checkpoint_index(&one.name));
         let is_missing = indices.clone().all(|index| index != own);
-        let is_optional =
-            own == INITIAL_CHECKPOINT || (is_missing && self.accepts_later_checkpoint);
+        let is_optional = own == INITIAL_CHECKPOINT || is_missing;
         Ok(is_optional && indices.any(|index| index > own))
     }
 }

@@ -97,7 +97,7 @@ fn truncation_and_retention_during_a_check_are_no_damage() {
 }
 
 #[test]
-fn later_checkpoint_replaces_the_first_only_if_accepted() {
+fn later_checkpoint_replaces_a_missing_first_one() {
     let (_, storage) = memory();
     let mut opened = create(&storage, 32 << 10);
     opened.writer.write(&entries(40, 2_000), true).unwrap();
@@ -109,11 +109,8 @@ fn later_checkpoint_replaces_the_first_only_if_accepted() {
     opened.writer.trim(segments[0].last_index).unwrap();
     let later = segments[1].last_index;
     opened.checkpoints.remove_below(later).unwrap();
-    let failed = [false, true].map(|accepts| {
-        let check = DeviceCheck::new(&opened.reader, &CheckScope::All);
-        failures(check.accepting_later_checkpoint(accepts)).len()
-    });
-    assert_eq!(failed, [1, 0]);
+    let check = DeviceCheck::new(&opened.reader, &CheckScope::All);
+    assert_eq!(failures(check).len(), 0);
 }
 
 #[test]

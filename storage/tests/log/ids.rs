@@ -109,31 +109,39 @@ fn ids_are_found_through_merges_and_a_restart() {
 }
 
 #[test]
-fn tables_keep_version_1_until_larger_filters_are_allowed() {
-    let (memory, storage, opened) = log_with(8_000);
-    let files = opened.reader.ids();
+fn stored_tables_with_small_filters_are_read_and_merged() {
+    let (memory, storage, opened) = log_with(900);
+    drop(opened);
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v3/ids");
+    for file in std::fs::read_dir(golden).unwrap().map(Result::unwrap) {
+        memory.plant(
+            &dir().join(file.file_name()),
+            &std::fs::read(file.path()).unwrap(),
+        );
+    }
     let versions = || -> Vec<u8> {
-        let tables = id_files(&storage)
-            .into_iter()
-            .map(|path| memory.contents(&path).unwrap());
+        let tables = id_files(&storage).into_iter();
         tables
+            .filter(|path| path.extension().is_some())
+            .map(|path| memory.contents(&path).unwrap())
             .map(|table| table.last_chunk::<1_024>().unwrap()[11])
             .collect()
     };
 
-    add(&files, 0..1_000);
-    files.use_larger_filters();
-    add(&files, 1_000..2_000);
-    assert_eq!(versions(), [1, 2]);
-    assert_finds(&files.tables(), 0..2_000, 3_000);
+    let opened = open(&storage, SEGMENT);
+    let files = opened.reader.ids();
+    assert_eq!(files.tables().cut(), time(99));
+    add(&files, 400..500);
+    assert_eq!(versions(), [1, 1, 1, 2]);
+    assert_finds(&files.tables(), 100..500, 900);
 
-    (2..8).for_each(|table| add(&files, table * 1_000..(table + 1) * 1_000));
+    (5..9).for_each(|table| add(&files, table * 100..(table + 1) * 100));
     assert_eq!(versions(), [2]);
     drop(opened);
     assert_finds(
         &open(&storage, SEGMENT).reader.ids().tables(),
-        0..8_000,
-        9_000,
+        100..900,
+        900,
     );
 }
 
@@ -242,22 +250,12 @@ fn log_with_tables(records: u64, tables: u64) -> (Arc<SimulatedStorage>, OpenedL
 /// one expires.
 #[test]
 fn writing_and_merging_of_tables_survives_two_crashes() {
-    crash_during_a_merge(|_| {});
-}
-
-#[test]
-fn merge_into_a_larger_filter_survives_two_crashes() {
-    crash_during_a_merge(IdFiles::use_larger_filters);
-}
-
-fn crash_during_a_merge(prepare: fn(&IdFiles)) {
     let (durable, cut) = (Cell::new(offset(0)), time(8 * TABLE - 1));
     let replay = |storage: &Arc<dyn Storage>| {
         let Ok(opened) = try_open(storage, SEGMENT) else {
             return false;
         };
         let files = opened.reader.ids();
-        prepare(&files);
         for table in 7..9 {
             if files.tables().end() == offset(table * TABLE) {
                 add(&files, table * TABLE..(table + 1) * TABLE);
@@ -346,12 +344,7 @@ fn cut_of_ids_beyond_the_log_survives_two_crashes() {
 
 /// A log with a start file and three tables.
 fn three_tables() -> (Arc<SimulatedStorage>, Arc<dyn Storage>) {
-    three_tables_after(|_| {})
-}
-
-fn three_tables_after(prepare: fn(&IdFiles)) -> (Arc<SimulatedStorage>, Arc<dyn Storage>) {
     let (memory, storage, opened) = log_with(400);
-    prepare(&opened.reader.ids());
     (0..4).for_each(|table| add(&opened.reader.ids(), table * 100..table * 100 + 100));
     opened.reader.ids().forget(offset(100), time(99));
     (memory, storage)
@@ -461,13 +454,8 @@ fn closed_log_changes_no_file() {
 
 #[test]
 fn golden_id_files_are_read_and_written_alike() {
-    check_golden_files("tests/golden/v3/ids", |_| {});
-    check_golden_files("tests/golden/v8/ids", IdFiles::use_larger_filters);
-}
-
-fn check_golden_files(directory: &str, prepare: fn(&IdFiles)) {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
-    let (memory, storage) = three_tables_after(prepare);
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v8/ids");
+    let (memory, storage) = three_tables();
     for path in id_files(&storage) {
         let kept = golden.join(path.file_name().unwrap());
         let written = memory.contents(&path).unwrap();

@@ -173,7 +173,7 @@ mod tests {
     use State::{Delayed, Done, Parked, Retrying, Waiting};
 
     fn write(cursors: &mut Cursors, change: CursorChange) {
-        let change = change.at_level(6).unwrap();
+        let change = change.into_stored();
         cursors.apply(&encode_changes(&[(GROUP, change)])).unwrap();
     }
 

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::REWIND_LEVEL;
 use quorate_protocol::{
     ErrorCode, GroupOrder, MoveCounts, MoveGroup, MovedPosition, Offset, RangeSet, Start,
 };
@@ -94,8 +93,7 @@ impl ConsumerGroups {
     /// Members that start over would get a record of a key whose handler still runs. The queue adds
     /// the running records to the change.
     fn in_order_of(&self, group: &ConsumerGroup, change: CursorChange) -> CursorChange {
-        let rewinds = group.settings.order == GroupOrder::Key
-            && self.shared.parts.metadata.feature_level() >= REWIND_LEVEL;
+        let rewinds = group.settings.order == GroupOrder::Key;
         match change {
             CursorChange::Replay { from, .. } if rewinds => CursorChange::Rewind {
                 from,

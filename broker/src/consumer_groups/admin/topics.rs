@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use quorate_protocol::internal::levels::GROUP_TOPICS_LEVEL;
 use quorate_protocol::{Bounded, ErrorCode, GroupTopicAdded, TopicId, TopicPatterns};
 
 use crate::consumer_groups::admin::work_counts::is_queue;
@@ -118,16 +117,6 @@ impl ConsumerGroups {
     /// Adds the missing positions once for each leadership of this broker. Runs until it stops.
     pub(in crate::consumer_groups) async fn complete_positions(self) {
         let parts = &self.shared.parts;
-        // Below that level, the result would depend on the version of each partition's leader.
-        let mut levels = parts.metadata.watch_feature_level();
-        if levels
-            .wait_for(|level| *level >= GROUP_TOPICS_LEVEL)
-            .await
-            .is_err()
-        {
-            return;
-        }
-
         let mut changes = parts.partitions.leadership_changes();
         let mut cursor = ChangeCursor::default();
         let mut pending = BTreeSet::new();
@@ -179,8 +168,7 @@ impl ConsumerGroups {
             return false;
         }
 
-        let level = parts.metadata.feature_level();
-        let consumers = parts.metadata.leaders().consumers(&[topic], level).await;
+        let consumers = parts.metadata.leaders().consumers(&[topic]).await;
         let mut is_complete = consumers.unknown.is_empty();
         for id in consumers.groups {
             if let Some(group) = topology.consumer_group_by_id(id)

@@ -96,10 +96,7 @@ impl ConsumerGroups {
         let topics: Vec<&Topic> = topics
             .filter(|topic| is_meant(topic.name.as_str()))
             .collect();
-        let found = metadata
-            .leaders()
-            .consumers(&topics, metadata.feature_level())
-            .await;
+        let found = metadata.leaders().consumers(&topics).await;
         let consumes = found.groups.contains(&group.id);
         if consumes || found.unknown.is_empty() {
             return Ok(consumes);

@@ -18,22 +18,17 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 /// Approximate maximum size of the changes in one control record.
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
-/// Writes changes of a group's cursor, and creates the cursor if there is none. `level` is the
-/// cluster's feature level, `now_us` the Unix time. The parked records below `log_start` are
-/// forgotten first, so that no redrive reopens them. After an error, the first changes may have
-/// been written.
+/// Writes changes of a group's cursor, and creates the cursor if there is none. `now_us` is the
+/// Unix time. The parked records below `log_start` are forgotten first, so that no redrive reopens
+/// them. After an error, the first changes may have been written.
 pub(crate) async fn write(
     partition: &Partition,
     group: &ConsumerGroup,
     changes: Vec<CursorChange>,
     log_start: Offset,
-    level: u16,
     now_us: u64,
 ) -> Result<(), ErrorCode> {
-    let changes: Vec<_> = changes
-        .into_iter()
-        .filter_map(|change| change.at_level(level))
-        .collect();
+    let changes: Vec<_> = changes.into_iter().map(CursorChange::into_stored).collect();
     if changes.is_empty() {
         return Ok(());
     }

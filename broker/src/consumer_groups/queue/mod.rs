@@ -240,7 +240,6 @@ impl WorkQueue {
 
         partition.end_waits(&self.settings, now, self.wall_start);
         self.ended_retries.extend(partition.take_ended_retries());
-        partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
         partition.update_taken_keys();
         let is_consumed = partition.note_consumers(&self.members);

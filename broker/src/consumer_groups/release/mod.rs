@@ -176,10 +176,7 @@ impl ReleaseRound<'_> {
         };
         let consumers = match self.consumers.entry(spec.topic) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let level = self.metadata.feature_level();
-                new.insert(self.metadata.leaders().consumers(&[topic], level).await)
-            }
+            Entry::Vacant(new) => new.insert(self.metadata.leaders().consumers(&[topic]).await),
         };
         if let Some(group) = consumers.groups.iter().copied().find(is_absent) {
             return Some((Some(group), BlockageCause::NotBegun));

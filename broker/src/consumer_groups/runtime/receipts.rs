@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::CURSOR_DETAILS_LEVEL;
 use quorate_protocol::{
     AnswerDeliveries, Bounded, DeliveriesAnswered, ErrorCode, GroupOrder, HoldMode, LeasesAnswered,
     LoansSettled, Text, TopicPatterns,
@@ -76,7 +75,6 @@ impl ConsumerGroups {
             || dead_letter == topic
             || (!wanted.answers.failed.is_empty() && withholds());
 
-        let has_leases = self.shared.parts.metadata.feature_level() >= CURSOR_DETAILS_LEVEL;
         let partition = self
             .shared
             .parts
@@ -92,7 +90,7 @@ impl ConsumerGroups {
 
         let wanted = ReceiptAnswers {
             answers: wanted.answers,
-            held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
+            held: wanted.held.to_vec(),
             hold,
             mode: request.mode,
             worker: request

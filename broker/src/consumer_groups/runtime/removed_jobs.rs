@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{GroupOrder, Offset};
 use tokio::sync::oneshot;
 
@@ -125,14 +124,12 @@ impl ConsumerGroups {
     }
 
     fn ending_change(&self, partition: &Partition, group: &ConsumerGroup) -> Option<CursorChange> {
-        let can_finish = self.shared.parts.metadata.feature_level() >= JOB_ACTIONS_LEVEL;
         let (start, _) = range(partition);
         let cursors = partition.cursors().read();
         let cursor = cursors.get(group.id)?;
 
         // The owner of a partition would retry the record from its own memory.
         if group.settings.order == GroupOrder::Partition
-            && can_finish
             && let Some((offset, _)) = cursor.failed().next()
             && offset < start
         {

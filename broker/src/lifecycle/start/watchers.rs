@@ -2,11 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::{
-    BROKER_HEARTBEAT_LEVEL, JOURNAL_LEVEL, LATER_CHECKPOINT_LEVEL,
-};
-use tokio::sync::watch;
-
 use crate::certificates::files::CertificateFiles;
 use crate::certificates::issuers::trusted_issuers;
 use crate::certificates::rule_files::watch_rules;
@@ -20,7 +15,6 @@ use crate::monitor::disk_faults::DiskFaults;
 use crate::monitor::failures::{watch_audit_log, watch_failed_tasks};
 use crate::monitor::memory::watch_memory;
 use crate::monitor::open_files::watch_open_files;
-use crate::monitor::raft_groups::RaftGroups;
 use crate::monitor::thread_load::watch_thread_load;
 use crate::peers::Peers;
 use crate::session::Service;
@@ -168,32 +162,5 @@ impl Startup {
             own_state: Arc::clone(&self.own_state),
             metrics: Arc::clone(&self.metrics),
         }
-    }
-}
-
-/// Lets the groups use the journal, broker heartbeats and snapshots with a later checkpoint, each
-/// as soon as no version without it can be started in the cluster.
-pub(super) async fn follow_level(mut level: watch::Receiver<u16>, groups: RaftGroups) {
-    if level
-        .wait_for(|level| *level >= JOURNAL_LEVEL)
-        .await
-        .is_ok()
-    {
-        groups.partitions.permit_journal();
-    }
-    if level
-        .wait_for(|level| *level >= BROKER_HEARTBEAT_LEVEL)
-        .await
-        .is_ok()
-    {
-        groups.partitions.permit_broker_heartbeats();
-    }
-    if level
-        .wait_for(|level| *level >= LATER_CHECKPOINT_LEVEL)
-        .await
-        .is_ok()
-    {
-        groups.metadata.permit_later_checkpoints();
-        groups.partitions.permit_later_checkpoints();
     }
 }

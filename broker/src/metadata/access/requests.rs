@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::{ACCESS_RULES_LEVEL, TEAMS_LEVEL};
 use quorate_protocol::{
     AccessRuleList, AccessRuleText, AccessRulesChanged, Bounded, ChangeAccessRules, GroupOwner,
     Text, TopicName,
@@ -38,7 +37,6 @@ impl Metadata {
             topology: self.watch(),
             changes: self.watch_policy(),
             join_tokens: self.shared.applied.join_tokens.subscribe(),
-            feature_level: self.watch_feature_level(),
         }
     }
 
@@ -89,16 +87,6 @@ impl Metadata {
         command: impl FnOnce(AccessCommand) -> Command,
     ) -> Result<AccessRulesChanged, MetadataError> {
         let added: Vec<_> = change.add.iter().map(parse).collect::<Result<_, _>>()?;
-        let levels = added.iter().map(|rule| {
-            let of_names = if rule.on.starts_with(GROUP_PREFIX) {
-                TEAMS_LEVEL
-            } else {
-                ACCESS_RULES_LEVEL
-            };
-            rule.actions.feature_level().max(of_names)
-        });
-        let level = levels.max().unwrap_or(ACCESS_RULES_LEVEL);
-        self.require_feature_level(level).await?;
         let command = command(AccessCommand {
             version: change.version,
             remove: change.remove.to_vec(),
@@ -133,7 +121,6 @@ struct AppliedPolicy {
     topology: watch::Receiver<Arc<Topology>>,
     changes: watch::Receiver<RuleChange>,
     join_tokens: watch::Receiver<Vec<u64>>,
-    feature_level: watch::Receiver<u16>,
 }
 
 impl Policy for AppliedPolicy {
@@ -151,10 +138,6 @@ impl Policy for AppliedPolicy {
 
     fn has_join_token(&self, id: u64) -> bool {
         self.join_tokens.borrow().contains(&id)
-    }
-
-    fn feature_level(&self) -> u16 {
-        *self.feature_level.borrow()
     }
 
     fn changed(&self) -> PolicyChange {

@@ -3,7 +3,6 @@
 
 use std::ops::RangeInclusive;
 
-use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::{
     BalanceReport, BalanceSettings, ChangeBalancing, ClusterChange, ClusterChangeKind,
     ClusterChanged, ShowBalance, Text,
@@ -28,7 +27,6 @@ impl Metadata {
     /// # Errors
     /// The feature level is too low, or the metadata has no leader.
     pub async fn balance(&self, request: ShowBalance) -> Result<BalanceReport, MetadataError> {
-        self.require_feature_level(BALANCING_LEVEL).await?;
         self.shared.balancer.report(request).await
     }
 
@@ -40,7 +38,6 @@ impl Metadata {
         &self,
         change: &ChangeBalancing,
     ) -> Result<BalanceSettings, MetadataError> {
-        self.require_feature_level(BALANCING_LEVEL).await?;
         check_settings(change, &self.topology()).map_err(MetadataError::invalid)?;
         self.propose_and_apply(Command::Balance(BalanceCommand::Set(change.clone())))
             .await?;
@@ -55,7 +52,6 @@ impl Metadata {
         let Some((command, effect, otherwise)) = command_of(change, &self.topology())? else {
             return Ok(None);
         };
-        self.require_feature_level(BALANCING_LEVEL).await?;
         // The answer depends on the state, which an earlier command through another broker may have
         // changed.
         self.shared.proposer.catch_up().await?;

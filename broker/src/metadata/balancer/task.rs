@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Alarm, BalanceReport, Body, BrokerId, ErrorCode, MoveReason, Op, PeerLoad, ShowBalance,
@@ -78,9 +77,6 @@ impl Balancer {
 
     /// Runs the rounds; never returns.
     pub(crate) async fn run(self) {
-        let mut levels = self.context.applied.watch_feature_level();
-        // The sender lives as long as `self`, so the waits cannot fail.
-        drop(levels.wait_for(|level| *level >= BALANCING_LEVEL).await);
         let mut topology = self.context.applied.topology.subscribe();
         let mut term = None;
         loop {

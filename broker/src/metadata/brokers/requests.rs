@@ -1,6 +1,5 @@
 //! Passes each kind of cluster change to the part that makes it.
 
-use quorate_protocol::internal::levels::CANCEL_REMOVAL_LEVEL;
 use quorate_protocol::{ClusterChange, ClusterChangeKind, ClusterChanged};
 
 use crate::metadata::error::MetadataError;
@@ -38,9 +37,7 @@ impl Metadata {
             return Ok(changed);
         }
         let is_leaving = self.topology().is_leaving(change.broker);
-        if change.kind == ClusterChangeKind::CANCEL_REMOVAL {
-            self.require_feature_level(CANCEL_REMOVAL_LEVEL).await?;
-        }
+        if change.kind == ClusterChangeKind::CANCEL_REMOVAL {}
         // The removal may have been started or cancelled through another broker a moment ago.
         if change.kind == ClusterChangeKind::CANCEL_REMOVAL
             || (change.kind == ClusterChangeKind::REMOVE && is_leaving)

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::{
-    GROUP_ORIGIN_LEVEL, GROUP_OWNERS_LEVEL, GROUP_USES_LEVEL, GROUPS_LEVEL, PAUSE_LEVEL,
-};
+use quorate_protocol::internal::levels::GROUP_OWNERS_LEVEL;
 use quorate_protocol::{
     ConsumerGroupId, ErrorCode, GroupOwner, GroupSet, GroupSetting, GroupSettings, MetadataEpoch,
     SetGroup, TopicName,
@@ -34,16 +32,14 @@ impl Metadata {
         state.group_uses.get(&group).copied()
     }
 
-    /// Stores when consumer groups were last used, if the feature level allows it.
+    /// Stores when consumer groups were last used.
     pub(crate) async fn store_group_uses(
         &self,
         uses: &[(ConsumerGroupId, u64)],
     ) -> Result<(), MetadataError> {
-        if self.feature_level() >= GROUP_USES_LEVEL {
-            for part in uses.chunks(USES_PER_COMMAND_MAX) {
-                let command = GroupCommand::Use(part.iter().copied().collect());
-                self.propose(Command::Group(command)).await?;
-            }
+        for part in uses.chunks(USES_PER_COMMAND_MAX) {
+            let command = GroupCommand::Use(part.iter().copied().collect());
+            self.propose(Command::Group(command)).await?;
         }
         Ok(())
     }
@@ -51,9 +47,7 @@ impl Metadata {
     /// Adds the entry of this handle to the history, for a change of positions. These are not in
     /// the metadata, so the entry is attached to a command without effect.
     pub(crate) async fn note_positions(&self, detail: String) -> Result<(), MetadataError> {
-        if let Some(entry) = self.entry.as_deref()
-            && self.feature_level() >= GROUP_USES_LEVEL
-        {
+        if let Some(entry) = self.entry.as_deref() {
             let noting = self.noting(HistoryEntry {
                 detail,
                 ..entry.clone()
@@ -75,7 +69,6 @@ impl Metadata {
         expected: &[GroupSetting],
         by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
-        self.require_feature_level(GROUPS_LEVEL).await?;
         check_name(name)?;
         let settings =
             with_defaults(expected).map_err(|error| MetadataError::invalid(error.to_string()))?;
@@ -100,7 +93,7 @@ impl Metadata {
             name: name.to_owned(),
             created_us: self.shared.clock.now_micros(),
             settings,
-            author: self.author(by),
+            author: Some(by.short_name()),
             owner: if self.feature_level() >= GROUP_OWNERS_LEVEL {
                 by.as_group_owner()
             } else {
@@ -148,21 +141,16 @@ impl Metadata {
         })
     }
 
-    fn author(&self, principal: &Principal) -> Option<String> {
-        (self.feature_level() >= GROUP_ORIGIN_LEVEL).then(|| principal.short_name())
-    }
-
     async fn alter_consumer_group(
         &self,
         name: &str,
         changes: &[GroupSetting],
         by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
-        self.require_feature_level(GROUPS_LEVEL).await?;
         let command = Command::Group(GroupCommand::Alter {
             name: name.to_owned(),
             changes: changes.to_vec(),
-            author: self.author(by),
+            author: Some(by.short_name()),
         });
         if let Effect::Applied { epoch } = self.propose(command).await? {
             self.await_epoch(MetadataEpoch { epoch }).await;
@@ -196,8 +184,6 @@ impl Metadata {
         name: &str,
         pause: Option<GroupPause>,
     ) -> Result<MetadataEpoch, MetadataError> {
-        self.require_feature_level(PAUSE_LEVEL).await?;
-
         let name = name.to_owned();
         let command = match pause {
             Some(pause) => GroupCommand::Pause { name, pause },

@@ -51,7 +51,6 @@ impl Metadata {
         fenced: bool,
         dry_run: bool,
     ) -> Result<ClusterChanged, MetadataError> {
-        self.require_feature_level(STANDBY_LEVEL).await?;
         self.shared.proposer.catch_up().await?;
         let changed = self.topology().fenced != fenced;
         if changed && !dry_run {

@@ -1,7 +1,6 @@
 //! Creates, marks, lists and promotes copies of topics, and restores the consumer groups of their
 //! source.
 
-use quorate_protocol::internal::levels::{COPY_LEVEL, STANDBY_LEVEL};
 use quorate_protocol::{
     Bounded, ClusterChanged, CopyList, CopyMarks, CopyPromoted, CreateCopy, DefinedGroup,
     DefinedGroups, ErrorCode, GroupOwner, GroupOwners, GroupPauses, GroupSet, GroupSetting,
@@ -23,7 +22,6 @@ impl Metadata {
         &self,
         request: &CreateCopy,
     ) -> Result<TopicCreated, MetadataError> {
-        self.require_feature_level(COPY_LEVEL).await?;
         // A broker that is behind would take a promoted copy for a read-only one.
         self.shared.proposer.catch_up().await?;
         let source = request.source;
@@ -51,7 +49,6 @@ impl Metadata {
         &self,
         request: &PromoteCopy,
     ) -> Result<CopyPromoted, MetadataError> {
-        self.require_feature_level(COPY_LEVEL).await?;
         self.shared.proposer.catch_up().await?;
         let name = validate::topic_name(request.name.as_str())?;
         let topic = self.topology().topic_named(&name).cloned();
@@ -70,7 +67,6 @@ impl Metadata {
         &self,
         request: &MarkCopies,
     ) -> Result<ClusterChanged, MetadataError> {
-        self.require_feature_level(STANDBY_LEVEL).await?;
         let command = MarkCommand {
             copies: request.copies.to_vec(),
             mark: request.mark,
@@ -82,14 +78,13 @@ impl Metadata {
         })
     }
 
-    /// The marks of these copies; `None` at a feature level that stores none.
-    pub(crate) fn copy_marks(&self, copies: &[ListedCopy]) -> Option<CopyMarks> {
+    /// The marks of these copies.
+    pub(crate) fn copy_marks(&self, copies: &[ListedCopy]) -> CopyMarks {
         let state = self.shared.applied.state.read();
         let marks = copies
             .iter()
             .filter_map(|copy| Some((copy.id, *state.copy_marks.get(&copy.id)?)));
-        let marks = CopyMarks::new(Bounded::clipped(marks), state.topology.fenced);
-        (state.feature_level >= STANDBY_LEVEL).then_some(marks)
+        CopyMarks::new(Bounded::clipped(marks), state.topology.fenced)
     }
 
     /// One page of the copies that pass a filter.
@@ -184,7 +179,6 @@ impl Metadata {
         &self,
         request: &RestoreGroup,
     ) -> Result<GroupSet, MetadataError> {
-        self.require_feature_level(COPY_LEVEL).await?;
         let wanted = &request.group;
         let name = request.group.name.as_str();
         validate::topic_name(name)?;

@@ -3,12 +3,15 @@
 //! An administrator does it with `quorate cluster finalize`, because brokers of an earlier version
 //! cannot join afterwards. A cluster without topics has no reason to roll back, so its brokers
 //! raise the level automatically.
+//!
+//! Every cluster is raised to [`LEVEL_MIN`] at its start. That needs only a majority, because the
+//! greeting refuses the brokers that do not support it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{BrokerId, ErrorCode};
+use quorate_protocol::{BrokerId, ErrorCode, LEVEL_MIN};
 use quorate_storage::{IoPool, Storage};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +28,8 @@ use crate::peers::{PeerState, Reach};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks while a broker starts.
 const START_INTERVAL: Duration = Duration::from_millis(20);
+/// Backoff between attempts to reach [`LEVEL_MIN`].
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the start of a broker waits until the members of a cluster without topics are
 /// connected.
 const START_TIME_MAX: Duration = Duration::from_secs(2);
@@ -91,6 +96,24 @@ impl BrokerDirectory {
         let topology = self.applied.topology.borrow();
         self.applied.feature_level() < newest && topology.topics().next().is_none()
     }
+}
+
+/// Returns when this broker has applied at least [`LEVEL_MIN`]. Cancel safe.
+///
+/// # Errors
+/// The metadata group has ended.
+pub(crate) async fn raise_to_minimum(proposer: &Proposer) -> Result<(), MetadataError> {
+    let mut levels = proposer.directory().applied.watch_feature_level();
+    while *levels.borrow() < LEVEL_MIN {
+        let command = Command::RaiseLevel { level: LEVEL_MIN };
+        match proposer.propose(&command).await {
+            Ok(_) => {}
+            Err(error) if proposer.has_ended() => return Err(error),
+            Err(error) => tracing::debug!(%error, "could not raise the feature level; will retry"),
+        }
+        drop(timeout(RETRY_PAUSE, levels.wait_for(|level| *level >= LEVEL_MIN)).await);
+    }
+    Ok(())
 }
 
 /// Raises the level of a cluster without topics before this broker accepts clients, so that new

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::{ClusterChanged, Text};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -58,26 +57,17 @@ impl Metadata {
         if changed {
             self.shared.proposer.directory().check_support(level)?;
         }
-        // A cluster that has the balancer already keeps its settings.
-        let balancer_begins = self.feature_level() < BALANCING_LEVEL && level >= BALANCING_LEVEL;
-        let stays_still = balancer_begins && self.topology().topics().next().is_some();
         if changed && !dry_run {
             self.propose(Command::RaiseLevel { level }).await?;
             self.reaches_level(level, APPLY_TIME_MAX).await;
         }
-        let mut detail = if changed {
+        let detail = if changed {
             format!(
                 "the cluster gets feature level {level}, and brokers of an earlier version can no longer join"
             )
         } else {
             format!("the cluster has feature level {level}, the newest of this version")
         };
-        if stays_still {
-            detail.push_str(
-                "; the balancer evens out preferred leaders, but moves no replica until you run `quorate cluster balance \
-                 set replicas=on` (`quorate cluster balance --dry-run` shows what it would move)",
-            );
-        }
         Ok(ClusterChanged {
             changed,
             detail: Text::clipped(&detail),

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::GATEWAY_TOKENS_LEVEL;
 use quorate_protocol::internal::{LOGIN_ID_PREFIX, LOGIN_LIFETIME, micros};
 use quorate_protocol::{
     Bounded, CreateGatewayToken, ErrorCode, GatewayTokenCreated, GatewayTokenInfo,
@@ -121,7 +120,6 @@ impl Metadata {
         wanted: &CreateGatewayToken,
         author: Credential<'_>,
     ) -> Result<GatewayTokenCreated, MetadataError> {
-        self.require_feature_level(GATEWAY_TOKENS_LEVEL).await?;
         check(wanted, &self.shared.config.cluster)?;
         self.shared.proposer.catch_up().await?;
         self.check_not_revoked(author)?;
@@ -181,7 +179,6 @@ impl Metadata {
         &self,
         id: &str,
     ) -> Result<GatewayTokenInfo, MetadataError> {
-        self.require_feature_level(GATEWAY_TOKENS_LEVEL).await?;
         self.shared.proposer.catch_up().await?;
         let topology = self.topology();
         let mut tokens = topology.gateway_tokens.tokens.iter();
@@ -193,7 +190,6 @@ impl Metadata {
     }
 
     async fn change_gateway(&self, command: GatewayCommand) -> Result<(), MetadataError> {
-        self.require_feature_level(GATEWAY_TOKENS_LEVEL).await?;
         self.propose_and_apply(Command::Gateway(command)).await
     }
 

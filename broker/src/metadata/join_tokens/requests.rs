@@ -1,6 +1,5 @@
 //! Creates, uses and withdraws join tokens.
 
-use quorate_protocol::internal::levels::JOIN_TOKENS_LEVEL;
 use quorate_protocol::{JoinTokenInfo, Text};
 
 use crate::auth::Credential;
@@ -30,14 +29,10 @@ impl Metadata {
         author: Credential<'_>,
         now_us: u64,
     ) -> Result<(), MetadataError> {
-        self.require_feature_level(JOIN_TOKENS_LEVEL).await?;
         let proposer = &self.shared.proposer;
         proposer.catch_up().await?;
         self.check_not_revoked(author)?;
-        let command = match self.feature_level() {
-            ..3 => Command::JoinToken(JoinTokenCommand::Create { token, now_us }),
-            _ => Command::Credential(CredentialCommand::CreateToken { token, now_us }),
-        };
+        let command = Command::Credential(CredentialCommand::CreateToken { token, now_us });
         self.propose(command).await?;
         // A revocation between the check and the creation has not withdrawn this token.
         proposer.catch_up().await?;

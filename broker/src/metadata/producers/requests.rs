@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::PRODUCER_NAMES_LEVEL;
 use quorate_protocol::{
     Bounded, ErrorCode, InitProducer, ListProducerNames, ProducerEpoch, ProducerGranted,
     ProducerId, ProducerNameList, SelectProducerNames,
@@ -75,21 +74,13 @@ impl Metadata {
                 epoch: ProducerEpoch::new(0),
             });
         };
-        let command = if self.feature_level() >= PRODUCER_NAMES_LEVEL {
-            Command::ProducerName(NameCommand::Open {
-                owner: principal,
-                principal: shown.map(Principal::short_name).unwrap_or_default(),
-                name: name.to_owned(),
-                candidate: fresh,
-                now_us: self.shared.clock.now_micros(),
-            })
-        } else {
-            Command::ClaimProducerName {
-                principal,
-                name: name.to_owned(),
-                candidate: fresh,
-            }
-        };
+        let command = Command::ProducerName(NameCommand::Open {
+            owner: principal,
+            principal: shown.map(Principal::short_name).unwrap_or_default(),
+            name: name.to_owned(),
+            candidate: fresh,
+            now_us: self.shared.clock.now_micros(),
+        });
         match self.propose(command).await.map_err(with_next_step)? {
             Effect::Producer(named) => Ok(ProducerGranted {
                 producer: named.producer,
@@ -118,7 +109,6 @@ impl Metadata {
         &self,
         wanted: &SelectProducerNames,
     ) -> Result<bool, MetadataError> {
-        self.require_feature_level(PRODUCER_NAMES_LEVEL).await?;
         let selection = self.selection(wanted)?;
         self.shared.proposer.catch_up().await?;
         let producers = Arc::clone(&self.shared.applied.state.read().producers);

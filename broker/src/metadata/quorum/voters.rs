@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::ReplicaId;
-use quorate_protocol::internal::levels::ZONES_LEVEL;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -207,16 +206,12 @@ fn wanted(proposer: &Proposer, inspection: &Inspection) -> BTreeMap<ReplicaId, S
         .collect()
 }
 
-/// Below the feature level of zones, the first brokers vote whatever their state.
 fn choice(
     proposer: &Proposer,
     wanted: &BTreeMap<ReplicaId, SyncState>,
     lost: BTreeSet<ReplicaId>,
 ) -> VoterChoice {
     let directory = proposer.directory();
-    if directory.applied.feature_level() < ZONES_LEVEL {
-        return VoterChoice::default();
-    }
     let holders = directory.holders().into_iter();
     VoterChoice {
         zones: directory.applied.topology.borrow().zone_layout(),

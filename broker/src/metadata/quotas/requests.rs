@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use quorate_protocol::internal::levels::{QUOTAS_LEVEL, TOPIC_QUOTA_LEVEL};
 use quorate_protocol::quantity::rounded_size;
 use quorate_protocol::{ChangeQuota, ChangeTopicQuota, QuotaText, TopicName, TopicQuotaInfo};
 
@@ -25,7 +24,6 @@ impl Metadata {
     /// The pattern or a rate is not valid, there are too many quotas or none to remove, or the
     /// change was not committed.
     pub async fn change_quota(&self, wanted: &ChangeQuota) -> Result<QuotaText, MetadataError> {
-        self.require_feature_level(QUOTAS_LEVEL).await?;
         check_quota(wanted).map_err(MetadataError::invalid)?;
         let command = QuotaCommand {
             principals: wanted.principals.as_str().to_owned(),
@@ -51,7 +49,6 @@ impl Metadata {
         wanted: &ChangeTopicQuota,
     ) -> Result<TopicQuotaInfo, MetadataError> {
         check_topic_quota(wanted).map_err(MetadataError::invalid)?;
-        self.require_feature_level(TOPIC_QUOTA_LEVEL).await?;
         let meter = &self.shared.storage_meter;
         let find = || {
             meter

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use quorate_protocol::MoveReason;
-use quorate_protocol::internal::levels::BALANCING_LEVEL;
 
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::pending_moves::PendingMove;
@@ -25,9 +24,6 @@ const INTERVAL: Duration = Duration::from_millis(10);
 impl ReconcilerContext {
     /// Returns whether this broker's metadata has every plan and cancellation from before the call.
     pub(super) async fn confirm_plans(&self) -> bool {
-        if self.applied.feature_level() < BALANCING_LEVEL {
-            return true;
-        }
         let caught_up = tokio::time::timeout(CONFIRM_TIME_MAX, self.proposer.catch_up());
         matches!(caught_up.await, Ok(Ok(())))
     }

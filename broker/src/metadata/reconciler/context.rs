@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use quorate_protocol::BrokerId;
-use quorate_protocol::internal::levels::PLACEMENT_LEVEL;
 use tokio::sync::{Mutex, watch};
 
 use crate::alarms::OwnState;
@@ -60,12 +59,8 @@ impl ReconcilerContext {
         down.copied().collect()
     }
 
-    /// Attaches this broker's view of the other brokers' health to a command, if the feature level
-    /// allows it.
+    /// Attaches this broker's view of the other brokers' health to a command.
     pub(crate) fn placed(&self, command: Command) -> Command {
-        if self.applied.feature_level() < PLACEMENT_LEVEL {
-            return command;
-        }
         let topology = self.topology();
         let members = || topology.brokers.keys().copied();
         let reports = self.liveness.leaders.broker_reports();

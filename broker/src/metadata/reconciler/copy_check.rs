@@ -5,14 +5,13 @@
 //! The alarms are not enough for that: damage raises one only when something reads it, and a
 //! restart forgets it. A restart forgets the check too, so it is made again.
 //!
-//! The request is the group as a `u32` and the replica as a `u64`; the reply is one flag. From
-//! feature level 6 on, a second flag says that the check has advanced since the last reply.
+//! The request is the group as a `u32` and the replica as a `u64`; the reply is two flags: whether
+//! the copy is intact, and whether the check has advanced since the last reply.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::levels::COPY_CHECK_LEVEL;
-use quorate_protocol::{BrokerId, ErrorCode, GroupId, Op, ReplicaId};
+use quorate_protocol::{BrokerId, GroupId, Op, ReplicaId};
 
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::state::topology::{Assignment, PartitionRef};
@@ -30,9 +29,6 @@ impl ReconcilerContext {
         partition: PartitionRef,
         changes: &[Change],
     ) -> bool {
-        if self.applied.feature_level() < COPY_CHECK_LEVEL {
-            return true;
-        }
         let topology = self.topology();
         let assignment = topology.assignment(partition);
         let arriving = assignment.into_iter().flat_map(Assignment::arriving);
@@ -62,11 +58,8 @@ impl ReconcilerContext {
         let body = body.into_bytes().into();
         let directory = self.proposer.directory();
         let asked = directory.request(broker, Op::PEER_CHECK_COPY, body, ANSWER_TIME_MAX);
-        let reply = match asked.await {
-            Ok(reply) => reply,
-            // Version 0.4 cannot check. Waiting for it would also stop its upgrade, which needs
-            // all replicas in sync.
-            Err(error) => return error.code == ErrorCode::UNKNOWN_FRAME,
+        let Ok(reply) = asked.await else {
+            return false;
         };
         let mut flags = Reader::new(&reply);
         let is_intact = matches!(flags.flag(), Ok(true));
@@ -85,8 +78,6 @@ pub(in crate::metadata) fn answer(registry: &Registry, body: &[u8]) -> Result<By
     request.finish()?;
     let mut reply = Writer::default();
     reply.u8(registry.check_copy(group, replica).into());
-    if let Some(has_advanced) = registry.take_check_progress(group) {
-        reply.u8(has_advanced.into());
-    }
+    reply.u8(registry.take_check_progress(group).into());
     Ok(reply.into_bytes().into())
 }

@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::CERTIFICATE_LIFETIME_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Alarm, Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
@@ -180,15 +179,11 @@ impl StatusBuilder<'_> {
         alarms.extend(self.low_feature_level(brokers));
         let now_s = self.clock.now_micros() / 1_000_000;
         let facts = self.leaders.facts();
-        let all_report =
-            self.proposer.directory().applied.feature_level() >= CERTIFICATE_LIFETIME_LEVEL;
         alarms.extend(brokers.iter().filter_map(|broker| {
-            let lifetime_s = match facts.get(&broker.id) {
-                Some(facts) => facts.certificate_lifetime_s,
-                // Its report is about to arrive.
-                None if all_report => 0,
-                None => u64::MAX,
-            };
+            // Without facts, its report is about to arrive.
+            let lifetime_s = facts
+                .get(&broker.id)
+                .map_or(0, |facts| facts.certificate_lifetime_s);
             let is_self = broker.id == own_id;
             let known = is_self.then_some(self.local_status.certificate);
             certificate(broker, known.unwrap_or_default(), lifetime_s, now_s)

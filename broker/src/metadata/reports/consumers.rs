@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::PEER_CONSUMERS_LEVEL;
 use quorate_protocol::{
     Body, Bounded, BrokerId, ConsumerGroupId, GroupId, Op, PartitionId, PeerConsumers,
     PeerConsumersReply,
@@ -30,19 +29,16 @@ pub(crate) struct TopicConsumers {
 }
 
 impl Leaders {
-    /// The consumer groups of these topics, from the leaders of their partitions. Below feature
-    /// level 3, from the replicas on this broker.
-    pub(crate) async fn consumers(&self, topics: &[&Topic], feature_level: u16) -> TopicConsumers {
+    /// The consumer groups of these topics, from the leaders of their partitions.
+    pub(crate) async fn consumers(&self, topics: &[&Topic]) -> TopicConsumers {
         let mut found = TopicConsumers::default();
         let mut asked: BTreeMap<BrokerId, Vec<(PartitionId, GroupId)>> = BTreeMap::new();
-        let may_ask = feature_level >= PEER_CONSUMERS_LEVEL;
         for (partition, _) in topics.iter().flat_map(|topic| topic.assignments()) {
             let local = self.registry().by_group(partition.group);
-            let local = local
-                .filter(|local| local.is_ready_leader() || (!may_ask && self.is_current(local)));
+            let local = local.filter(Partition::is_ready_leader);
             match (local, self.leader_of(partition.group)) {
                 (Some(local), _) => found.groups.extend(local.cursors().read().groups()),
-                (None, Some((leader, _))) if may_ask && leader != self.own_id() => {
+                (None, Some((leader, _))) if leader != self.own_id() => {
                     let led = asked.entry(leader).or_default();
                     led.push((partition.id, partition.group));
                 }
@@ -72,13 +68,6 @@ impl Leaders {
             }
         }
         found
-    }
-
-    /// Whether a follower has applied what its leader last reported.
-    fn is_current(&self, local: &Partition) -> bool {
-        let report = self.report(local.spec().group);
-        report.in_sync().any(|broker| broker == self.own_id())
-            && local.describe().high_watermark >= report.high_watermark
     }
 
     /// The consumer groups of these partitions; `None` unless this broker leads all of them.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::PEER_DELAYED_LEVEL;
 use quorate_protocol::{Body, Op, PeerDelayed};
 use tokio::sync::watch;
 
@@ -22,9 +21,8 @@ impl Metadata {
     pub(crate) async fn report_delayed(&self, principal: PrincipalKey) {
         let leaders = self.leaders();
         let topology = self.topology();
-        let peers = leaders.peers();
         let mut replies = Vec::new();
-        if let Some(peers) = peers.filter(|_| self.feature_level() >= PEER_DELAYED_LEVEL) {
+        if let Some(peers) = leaders.peers() {
             let principal = principal.get();
             let body = PeerDelayed { principal }.to_bytes();
             let others = topology

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_protocol::internal::levels::START_PROGRESS_LEVEL;
 use quorate_protocol::{
     Body, Bounded, BrokerId, FollowerState, GroupId, LedPartition, LogIndex, Op, PeerAlarms,
     PeerFacts, PeerStart, PeerStatus, Text,
@@ -341,8 +340,7 @@ impl StatusReporter {
 
     /// Says whether this broker is catching up because it starts, and how far it is.
     fn send_start(&self, connected: &BTreeSet<BrokerId>) {
-        let level = self.proposer.directory().applied.feature_level();
-        if level < START_PROGRESS_LEVEL || !self.is_catching_up() {
+        if !self.is_catching_up() {
             return;
         }
 

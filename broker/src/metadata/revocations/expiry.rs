@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::REVOCATION_EXPIRY_LEVEL;
-
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::revocations::credentials::CredentialCommand;
@@ -22,9 +20,6 @@ impl Metadata {
         let mut rounds: u32 = 0;
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if self.feature_level() < REVOCATION_EXPIRY_LEVEL {
-                continue;
-            }
             rounds = rounds.saturating_add(1);
             let may_remove =
                 rounds > FIRST_ROUNDS && self.health().leader == Some(self.shared.config.id);

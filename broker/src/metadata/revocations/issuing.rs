@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
-use quorate_protocol::internal::levels::ISSUED_CREDENTIALS_LEVEL;
 
 use crate::auth::{Credential, Principal};
 use crate::metadata::error::MetadataError;
@@ -73,15 +72,8 @@ impl Metadata {
     /// committed before.
     async fn announce_issue(&self) -> Result<Duration, MetadataError> {
         let issued_us = self.shared.clock.now_micros();
-        let proposer = &self.shared.proposer;
-        if self.feature_level() < ISSUED_CREDENTIALS_LEVEL {
-            proposer.catch_up().await?;
-        }
-        // Catching up may have shown a higher level.
-        if self.feature_level() >= ISSUED_CREDENTIALS_LEVEL {
-            let command = Command::Credential(CredentialCommand::Issue { issued_us });
-            proposer.catch_up_with(&command).await?;
-        }
+        let command = Command::Credential(CredentialCommand::Issue { issued_us });
+        self.shared.proposer.catch_up_with(&command).await?;
         Ok(Duration::from_micros(issued_us))
     }
 }

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::REVOCATIONS_LEVEL;
 use quorate_protocol::{
-    Bounded, ChangeRevocation, ErrorCode, JoinTokenInfo, RevocationChanged, RevocationList,
-    RevocationText, Text,
+    Bounded, ChangeRevocation, JoinTokenInfo, RevocationChanged, RevocationList, RevocationText,
+    Text,
 };
 
 use crate::auth::{Principal, Revocation, Revocations, Role, TrustDomain, spelling_hint};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
-use crate::metadata::join_tokens::state::{JoinToken, JoinTokenCommand};
+use crate::metadata::join_tokens::state::JoinToken;
 use crate::metadata::revocations::credentials::CredentialCommand;
 use crate::metadata::revocations::state::{RevocationCommand, key};
 use crate::metadata::state::command::Command;
@@ -49,7 +48,6 @@ impl Metadata {
         &self,
         wanted: &ChangeRevocation,
     ) -> Result<RevocationChanged, MetadataError> {
-        self.require_feature_level(REVOCATIONS_LEVEL).await?;
         let principal = self.checked_principal(wanted.principal.as_str())?;
         let serial = checked_serial(wanted.serial.as_str())?;
         if !wanted.dry_run {
@@ -74,7 +72,6 @@ impl Metadata {
         &self,
         wanted: &RevocationText,
     ) -> Result<RevocationText, MetadataError> {
-        self.require_feature_level(REVOCATIONS_LEVEL).await?;
         let mut revocation = Revocation {
             principal: self.checked_principal(wanted.principal.as_str())?,
             serial: checked_serial(wanted.serial.as_str())?,
@@ -112,10 +109,7 @@ impl Metadata {
         ended.retain(|token| token.ends_with(wanted));
         state.apply(command.clone())?;
         if !dry_run {
-            match state.feature_level {
-                ..3 => self.revoke_in_steps(revocation.clone(), &ended).await?,
-                _ => self.propose_and_apply(command).await?,
-            }
+            self.propose_and_apply(command).await?;
             state = self.shared.applied.state.read().clone();
             let mut stored = state.topology.revocations().list.iter();
             let stored = stored.find(|stored| key(stored) == key(wanted));
@@ -135,31 +129,6 @@ impl Metadata {
             withdrawn: open(&ended),
             left_open: open(&left),
         })
-    }
-
-    /// Revokes with the commands of feature level 2. The tokens go first, or one could be used
-    /// after the revocation.
-    async fn revoke_in_steps(
-        &self,
-        revocation: Revocation,
-        tokens: &[JoinToken],
-    ) -> Result<(), MetadataError> {
-        for token in tokens {
-            let withdraw = Command::JoinToken(JoinTokenCommand::Withdraw { id: token.id });
-            match self.shared.proposer.propose(&withdraw).await {
-                // `INVALID_ARGUMENT`: another request has withdrawn it.
-                Err(error) if error.code != ErrorCode::INVALID_ARGUMENT => return Err(error),
-                _ => {}
-            }
-        }
-        let now_us = self.shared.clock.now_micros();
-        let revocation = Revocation {
-            issued_until_us: revocation.issued_until_us.max(now_us),
-            ..revocation
-        };
-        let undo = false;
-        self.propose_and_apply(Command::Revocation(RevocationCommand { revocation, undo }))
-            .await
     }
 
     /// Version 0.2 has stored serial numbers as they were typed, so one certificate may have

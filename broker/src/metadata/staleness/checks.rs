@@ -79,7 +79,7 @@ impl StalenessChecks {
             let mut callers = std::mem::take(&mut *self.waiting.lock());
             callers.retain(|caller| !caller.is_closed());
             let began = self.clock.monotonic();
-            if let Err(obstacle) = check(&context.proposer, !callers.is_empty()).await {
+            if let Err(obstacle) = check(&context.proposer).await {
                 self.waiting.lock().append(&mut callers);
                 let now = self.clock.monotonic();
                 let other_is_current = other_is_current(&context);

@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::levels::READ_INDEX_LEVEL;
 use quorate_protocol::{BrokerId, ErrorCode, LogIndex, Op};
 
 use crate::metadata::error::MetadataError;
@@ -19,17 +18,16 @@ pub(super) const CHECK_TIME_MAX: Duration = Duration::from_secs(2);
 const NO_ANSWER: &str = "the metadata leader or its majority does not answer";
 const NOT_APPLIED: &str = "it does not receive or store the newest changes";
 
-/// Runs one check. A check that `refusals_wait` for misses no committed change at any feature
-/// level. Cancel safe.
+/// Runs one check. Cancel safe.
 ///
 /// # Errors
 /// Why the check has failed, for operators.
-pub(super) async fn check(proposer: &Proposer, refusals_wait: bool) -> Result<(), &'static str> {
+pub(super) async fn check(proposer: &Proposer) -> Result<(), &'static str> {
     let mut status = proposer.group().watch();
     let leader = status.borrow().leader;
     let mut obstacle = NO_ANSWER;
     let checking = async {
-        let index = read_index(proposer, refusals_wait).await?;
+        let index = read_index(proposer).await?;
         obstacle = NOT_APPLIED;
         let mut progress = proposer.group().watch();
         let applied = progress.wait_for(|status| status.applied >= index).await;
@@ -46,30 +44,19 @@ pub(super) async fn check(proposer: &Proposer, refusals_wait: bool) -> Result<()
 }
 
 /// The index that this broker has to apply.
-async fn read_index(proposer: &Proposer, refusals_wait: bool) -> Result<LogIndex, &'static str> {
+async fn read_index(proposer: &Proposer) -> Result<LogIndex, &'static str> {
     let group = proposer.group();
     let directory = proposer.directory();
     if group.status().role == RaftRole::Leader {
         return confirmed_index(proposer).await.map_err(|_| NO_ANSWER);
     }
     let leader = proposer.leader().ok_or("it knows no metadata leader")?;
-    let ask = |op| directory.request(leader, op, Bytes::new(), CHECK_TIME_MAX);
-    if directory.applied.feature_level() >= READ_INDEX_LEVEL {
-        let reply = ask(Op::PEER_READ_INDEX).await.map_err(|_| NO_ANSWER)?;
-        let index = Reader::new(&reply).u64();
-        return index
-            .map(LogIndex::new)
-            .map_err(|_| "the reply of the metadata leader is malformed");
-    }
-    // An earlier version tells its position only in the outcome of a command, which is too costly
-    // for an idle cluster. But it confirms its leadership before it lists the members, and by then
-    // it has sent what is committed, unless the link is slow.
-    if refusals_wait {
-        proposer.catch_up().await.map_err(|_| NO_ANSWER)?;
-    } else {
-        ask(Op::PEER_JOIN).await.map_err(|_| NO_ANSWER)?;
-    }
-    Ok(group.inspect().await.ok_or(NOT_APPLIED)?.last)
+    let asked = directory.request(leader, Op::PEER_READ_INDEX, Bytes::new(), CHECK_TIME_MAX);
+    let reply = asked.await.map_err(|_| NO_ANSWER)?;
+    let index = Reader::new(&reply).u64();
+    index
+        .map(LogIndex::new)
+        .map_err(|_| "the reply of the metadata leader is malformed")
 }
 
 /// On the leader: an index that covers every entry that was committed before the call.

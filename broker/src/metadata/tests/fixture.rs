@@ -70,8 +70,6 @@ pub(super) struct TestMachine {
     starts: Arc<AtomicU64>,
     /// The bootstrap brokers of the cluster. Only the first one is ever started.
     pub(super) initial_brokers: u16,
-    /// The newest feature level that the broker supports.
-    pub(super) newest_level: u16,
     /// The replication of group 0 in the current run.
     group_zero: Arc<Mutex<Option<Replication<MetadataMachine>>>>,
 }
@@ -108,7 +106,6 @@ impl TestMachine {
             entropy: Arc::default(),
             starts: Arc::default(),
             initial_brokers: 1,
-            newest_level: *FEATURE_LEVELS.end(),
             group_zero: Arc::default(),
         }
     }
@@ -197,7 +194,7 @@ impl TestMachine {
                 storage: StorageId::new(1),
             },
             starts: self.starts.fetch_add(1, Ordering::Relaxed) + 1,
-            feature_levels: 1..=self.newest_level,
+            feature_levels: FEATURE_LEVELS,
             origin: Some(ClusterOrigin::new_cluster(BROKER, seeds)),
             seeds: Vec::new(),
             fresh,

@@ -154,35 +154,3 @@ fn impossible_topic_change_is_refused_and_changes_nothing() {
         broker.shutdown().await;
     });
 }
-
-#[test]
-fn topic_change_needs_the_new_feature_level() {
-    run(async {
-        let mut machine = machine();
-        machine.newest_level = 1;
-        let broker = machine.start().await;
-        broker.create("orders", 1).await;
-        let error = alter(&broker, &[("partitions", "2")]).await.unwrap_err();
-        assert_eq!(error.code, ErrorCode::FEATURE_NOT_FINALIZED);
-        let help = "run quorate cluster finalize once all brokers run this version";
-        assert!(error.detail.ends_with(help), "{error}");
-        broker.shutdown().await;
-    });
-}
-
-#[test]
-fn ids_beyond_the_largest_cap_in_memory_need_level_3() {
-    run(async {
-        let mut machine = machine();
-        machine.newest_level = 2;
-        let broker = machine.start().await;
-        broker.create("orders", 1).await;
-        let unchanged = alter(&broker, &[("dedup_ids_max", "131072")]).await;
-        assert!(!unchanged.unwrap().changed);
-        for cap in ["131073", "none"] {
-            let error = alter(&broker, &[("dedup_ids_max", cap)]).await.unwrap_err();
-            assert_eq!(error.code, ErrorCode::FEATURE_NOT_FINALIZED);
-        }
-        broker.shutdown().await;
-    });
-}

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use quorate_protocol::internal::levels::{ALTER_TOPIC_LEVEL, ID_FILES_LEVEL};
 use quorate_protocol::quantity::{counted, rounded_size};
 use quorate_protocol::{
     AlterTopic, Body, Bounded, ErrorCode, ExpiringRecords, MoveReason, Op, PeerExpired,
@@ -21,7 +20,7 @@ use crate::metadata::state::limits::{to_u32, to_usize};
 use crate::metadata::state::topology::Topic;
 use crate::metadata::topics::change::TopicChange;
 use crate::metadata::topics::validate;
-use crate::partition::{DEDUP_IDS_MAX, needs_smaller_segments};
+use crate::partition::needs_smaller_segments;
 
 /// Timeout for a broker to report how many records its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);
@@ -31,10 +30,8 @@ impl Metadata {
     /// or removed afterwards.
     ///
     /// # Errors
-    /// The request is not valid, there is no such topic, the cluster's feature level is too low, or
-    /// the change was not committed.
+    /// The request is not valid, there is no such topic, or the change was not committed.
     pub async fn alter_topic(&self, request: &AlterTopic) -> Result<TopicAltered, MetadataError> {
-        self.require_feature_level(ALTER_TOPIC_LEVEL).await?;
         let name = validate::topic_name(request.name.as_str())?;
         let named = request.changes.iter();
         let change =
@@ -45,7 +42,6 @@ impl Metadata {
             .cloned()
             .ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
         self.check_change(&before, &change)?;
-        self.check_cap(&change.apply_to(&before.settings)?).await?;
         let context = &self.shared.context;
         let mut down = context.brokers_down();
         if change.replicas == Some(1) {
@@ -96,28 +92,6 @@ impl Metadata {
             settings: after.settings,
             effects: Bounded::clipped(effects.iter().map(|effect| Text::clipped(effect))),
         })
-    }
-
-    /// The settings of a new topic. Having no cap on message ids is the default, so the topic gets
-    /// the largest one until every broker can keep ids in files.
-    pub(in crate::metadata) async fn with_supported_cap(
-        &self,
-        mut settings: TopicSettings,
-    ) -> Result<TopicSettings, MetadataError> {
-        if settings.dedup_ids_max == TopicSettings::NO_DEDUP_CAP
-            && self.feature_level() < ID_FILES_LEVEL
-        {
-            settings.dedup_ids_max = DEDUP_IDS_MAX;
-        }
-        self.check_cap(&settings).await.map(|()| settings)
-    }
-
-    async fn check_cap(&self, settings: &TopicSettings) -> Result<(), MetadataError> {
-        if settings.dedup_ids_max > DEDUP_IDS_MAX {
-            self.require_feature_level(ID_FILES_LEVEL).await
-        } else {
-            Ok(())
-        }
     }
 
     /// Checks the changed values against this broker's limits. Unchanged values may exceed them.

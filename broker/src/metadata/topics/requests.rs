@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::COMPACTION_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     CreateTopic, DeleteTopic, ErrorCode, StorageMode, TopicCreated, TopicDeleted, TopicId,
@@ -42,10 +41,6 @@ impl Metadata {
         let name = validate::topic_name(request.name.as_str())?;
         validate::counts(request.partitions, request.replicas, limits)?;
         let settings = validate::settings(&request.settings, limits)?;
-        let settings = self.with_supported_cap(settings).await?;
-        if settings.is_compacted() {
-            self.require_feature_level(COMPACTION_LEVEL).await?;
-        }
         if let Some(found) = self.topology().topic_named(&name)
             && request.if_not_exists
         {

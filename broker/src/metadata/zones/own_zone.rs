@@ -1,9 +1,8 @@
-//! Records this broker's `node.zone` in the metadata, as soon as the feature level supports zones.
+//! Records this broker's `node.zone` in the metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::ZONES_LEVEL;
 use tokio::time::timeout;
 
 use crate::clock::Clock;
@@ -38,7 +37,6 @@ impl OwnZone {
         }
         let mut topology = directory.applied.topology.subscribe();
         let recorded = async {
-            // The metadata that has this broker also has the feature level at which it was added.
             let is_member = |topology: &Arc<Topology>| {
                 let own = topology.brokers().get(&directory.own_id);
                 own.is_some_and(|own| own.replica == directory.origin.replica)
@@ -51,34 +49,15 @@ impl OwnZone {
         drop(timeout(EARLY_TIME_MAX, recorded).await);
     }
 
-    /// Returns when this broker has applied its zone, or at once if the feature level is too low.
-    /// Cancel safe.
+    /// Returns when this broker has applied its zone. Cancel safe.
     pub(crate) async fn record(&self) {
         let directory = self.proposer.directory();
         let mut topology = directory.applied.topology.subscribe();
-        while directory.applied.feature_level() >= ZONES_LEVEL
-            && !self.is_recorded(&topology.borrow_and_update())
-            && !self.proposer.has_ended()
-        {
+        while !self.is_recorded(&topology.borrow_and_update()) && !self.proposer.has_ended() {
             if let Err(error) = self.propose().await {
                 tracing::debug!(%error, "could not record this broker's zone; will retry");
             }
             drop(timeout(PAUSE, topology.wait_for(|now| self.is_recorded(now))).await);
-        }
-    }
-
-    /// Like [`Self::record`], for a cluster that reaches the feature level while this broker runs.
-    pub(crate) async fn record_later(self) {
-        let applied = &self.proposer.directory().applied;
-        if !self.zone.is_empty() && applied.feature_level() < ZONES_LEVEL {
-            tracing::info!(
-                zone = self.zone,
-                "node.zone takes effect at feature level {ZONES_LEVEL}, after `quorate cluster finalize`"
-            );
-        }
-        let mut levels = applied.watch_feature_level();
-        if levels.wait_for(|level| *level >= ZONES_LEVEL).await.is_ok() {
-            self.record().await;
         }
     }
 

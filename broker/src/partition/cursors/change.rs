@@ -33,10 +33,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::{
-    CURSOR_DETAILS_LEVEL, DELIVERIES_LEVEL, JOB_ACTIONS_LEVEL, LEASE_NEIGHBOURS_LEVEL,
-    RETRY_REASONS_LEVEL, WAITS_LEVEL,
-};
 use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
@@ -201,8 +197,8 @@ pub(crate) enum CursorChange {
 }
 
 impl CursorChange {
-    /// The change as a cluster of this feature level stores it, if it does.
-    pub(crate) fn at_level(self, level: u16) -> Option<Self> {
+    /// The change as it is stored: a failure with its reason, which [`Self::Fail`] does not encode.
+    pub(crate) fn into_stored(self) -> Self {
         match self {
             Self::Fail {
                 offset,
@@ -210,36 +206,24 @@ impl CursorChange {
                 parked: true,
                 reason,
                 ..
-            } if level >= CURSOR_DETAILS_LEVEL => Some(Self::Park {
+            } => Self::Park {
                 offset,
                 attempts,
                 reason,
-            }),
-            Self::Park { .. } | Self::Lease { .. } | Self::Defer { .. } | Self::Set(_)
-                if level < CURSOR_DETAILS_LEVEL =>
-            {
-                None
-            }
+            },
             Self::Fail {
                 offset,
                 attempts,
                 parked: false,
                 delay,
                 reason,
-            } if level >= RETRY_REASONS_LEVEL => Some(Self::BackOff {
+            } => Self::BackOff {
                 offset,
                 attempts,
                 delay,
                 reason,
-            }),
-            Self::Retry { .. } if level < JOB_ACTIONS_LEVEL => None,
-            Self::Deliver { .. } | Self::Return { .. } if level < DELIVERIES_LEVEL => None,
-            Self::Deliver { mut terms, records } if level < LEASE_NEIGHBOURS_LEVEL => {
-                Arc::make_mut(&mut terms).has_neighbours = false;
-                Some(Self::Deliver { terms, records })
-            }
-            Self::Wait { .. } if level < WAITS_LEVEL => None,
-            change => Some(change),
+            },
+            change => change,
         }
     }
 
@@ -542,24 +526,23 @@ mod tests {
     #[test]
     fn changes_of_level_eight_have_stable_bytes() {
         let member = MemberId::new(u128::MAX);
-        let terms = Arc::new(LeaseTerms {
-            member,
-            length_ms: 9,
-            is_timed: true,
-            has_neighbours: true,
-            worker: None,
-        });
-        let deliver = CursorChange::Deliver {
-            terms,
+        let deliver = |has_neighbours| CursorChange::Deliver {
+            terms: Arc::new(LeaseTerms {
+                member,
+                length_ms: 9,
+                is_timed: true,
+                has_neighbours,
+                worker: None,
+            }),
             records: Vec::new(),
         };
 
-        for (change, level, tag, fields) in [
-            (CursorChange::StoresLeases { member }, 8, 27, &[][..]),
-            (deliver.clone(), 8, 24, &[9, 2, 0, 0]),
-            (deliver, 7, 24, &[9, 1, 0, 0]),
+        for (change, tag, fields) in [
+            (CursorChange::StoresLeases { member }, 27, &[][..]),
+            (deliver(true), 24, &[9, 2, 0, 0]),
+            (deliver(false), 24, &[9, 1, 0, 0]),
         ] {
-            let changes = [(ConsumerGroupId::new(1), change.at_level(level).unwrap())];
+            let changes = [(ConsumerGroupId::new(1), change)];
             let stored = [&[1, 1, tag, 1][..], &[0xff; 16], fields].concat();
 
             assert_eq!(encode_changes(&changes), stored);

@@ -513,17 +513,9 @@ mod tests {
                 due_us: 8,
             },
         ];
-        let stored = |level| {
-            let changes = changes
-                .iter()
-                .filter_map(|change| Some((group(1), change.clone().at_level(level)?)));
-            let record = encode_changes(&changes.collect::<Vec<_>>());
-            let mut cursors = Cursors::default();
-            cursors.apply(&record).unwrap();
-            (record, cursors)
-        };
-        assert!(!stored(2).1.has_details());
-        let (record, cursors) = stored(3);
+        let record = encode_changes(&changes.map(|change| (group(1), change.into_stored())));
+        let mut cursors = Cursors::default();
+        cursors.apply(&record).unwrap();
         assert_eq!(
             record,
             b"\x01\x04\x01\x01\0\x09\x01\x01\x02\x02no\x0a\x01\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x03\x04\x05\x06\x0b\x01\x07\x08"
@@ -555,20 +547,16 @@ mod tests {
     }
 
     #[test]
-    fn deliveries_have_stable_bytes_and_need_level_seven() {
+    fn deliveries_have_stable_bytes() {
         let changes = [
             deliver(3..5),
             CursorChange::Return {
                 offset: Offset::new(3),
             },
         ];
-        assert_eq!(
-            changes.clone().map(|change| change.at_level(6)),
-            [None, None]
-        );
 
         let terms: &[u8] = b"\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x06\0\x01\x01p\x01n\x01a";
-        let record = encode_changes(&changes.map(|change| (group(1), change.at_level(7).unwrap())));
+        let record = encode_changes(&changes.map(|change| (group(1), change)));
         assert_eq!(
             record,
             [

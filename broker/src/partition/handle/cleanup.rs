@@ -63,13 +63,11 @@ impl Partition {
     }
 
     /// Proposes the next retention step, if this replica leads and there is one. `now_micros` and
-    /// `steady` are the wall and the monotonic clock at the same moment. `hides`: expired records
-    /// may be hidden, because all brokers support that.
+    /// `steady` are the wall and the monotonic clock at the same moment.
     pub(crate) async fn retain(
         &self,
         now_micros: u64,
         steady: Duration,
-        hides: bool,
         reclaim: Reclaim,
     ) -> Result<Option<RetentionStep>, GroupError> {
         if self.serving().is_err() {
@@ -101,8 +99,8 @@ impl Partition {
         }
         let hidden = self.shared.hidden_before.load(Ordering::Relaxed);
         match limits.hides_before(&segments, hidden, now_micros) {
-            Some(expired) if hides => self.hide_before(expired).await,
-            _ => Ok(None),
+            Some(expired) => self.hide_before(expired).await,
+            None => Ok(None),
         }
     }
 

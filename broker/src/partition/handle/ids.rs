@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_protocol::Offset;
-use quorate_protocol::internal::levels::LARGER_FILTERS_LEVEL;
 
 use crate::partition::dedup::WindowLimits;
 use crate::partition::handle::Partition;
@@ -37,12 +36,8 @@ impl Partition {
     }
 
     /// Retries failed work on the tables of message ids, and reports damage that it has found.
-    pub(crate) fn maintain_ids(&self, feature_level: u16) {
+    pub(crate) fn maintain_ids(&self) {
         let files = self.log().ids();
-        if feature_level >= LARGER_FILTERS_LEVEL {
-            files.use_larger_filters();
-        }
-
         files.retry();
         if let Err(damage) = files.require(Offset::ZERO) {
             self.health().note_damage(damage.to_string());

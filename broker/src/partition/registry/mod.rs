@@ -12,8 +12,8 @@ mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -149,8 +149,6 @@ struct RegistryInner {
     table_ids: AtomicUsize,
     /// Bytes per second.
     scrub_rate: AtomicUsize,
-    /// The cluster's feature level, once it is known.
-    feature_level: OnceLock<watch::Receiver<u16>>,
     copies: watch::Sender<Arc<TopicCopies>>,
     fence: Fence,
     phase: watch::Sender<BrokerPhase>,
@@ -220,7 +218,6 @@ impl Registry {
                 metrics,
                 table_ids: AtomicUsize::new(TABLE_IDS_DEFAULT),
                 scrub_rate: AtomicUsize::new(SCRUB_RATE_DEFAULT),
-                feature_level: OnceLock::new(),
                 copies: watch::Sender::default(),
                 fence: Fence::default(),
                 phase: watch::Sender::default(),
@@ -463,18 +460,6 @@ impl Registry {
         running
             .chain(open.damaged_replicas.values().cloned())
             .collect()
-    }
-
-    /// Enables the retention features that need a feature level once the cluster reaches it.
-    pub fn follow_feature_level(&self, level: watch::Receiver<u16>) {
-        // The level of a broker has one source.
-        let _ = self.shared.feature_level.set(level);
-    }
-
-    /// The cluster's feature level; the lowest one until the metadata has started.
-    pub(super) fn feature_level(&self) -> u16 {
-        let level = self.shared.feature_level.get();
-        level.map_or(1, |level| *level.borrow())
     }
 
     pub(super) fn clock(&self) -> &dyn Clock {

@@ -165,7 +165,7 @@ impl EnrolledReplicas {
     pub(super) fn new(config: &ReplicationConfig) -> Self {
         Self {
             routes: Arc::default(),
-            is_permitted: false,
+            is_permitted: config.shares_heartbeats,
             outgoing: Vec::new(),
             heartbeat_ticks: config.heartbeat_ticks as u64,
             election_ticks: config.election_ticks as u64,

@@ -199,11 +199,6 @@ impl<M: StateMachine> Shard<M> {
         self.idle.enrolled.routes = routes;
     }
 
-    /// Lets idle leaders replace their heartbeats by broker heartbeats.
-    pub(in crate::replication) const fn permit_broker_heartbeats(&mut self) {
-        self.idle.enrolled.is_permitted = true;
-    }
-
     /// Handles a broker heartbeat or its reply. Returns inputs for the next turn.
     pub(in crate::replication) fn receive_heartbeat(
         &mut self,

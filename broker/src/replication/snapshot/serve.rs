@@ -6,7 +6,6 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,8 +70,6 @@ pub(super) struct OutgoingTransfers {
     pub(super) slots: Semaphore,
     pub(super) account: MemoryAccount,
     pub(super) sent_bytes: metrics::Counter,
-    /// Every receiver accepts a checkpoint at the end of a segment of the snapshot.
-    pub(super) sends_later_checkpoints: AtomicBool,
 }
 
 /// Reads the chunks of a snapshot in order, and checks each file that it reads from its start. A
@@ -180,8 +177,7 @@ impl OutgoingTransfers {
         let point = (open.index, open.term);
         let commit: LogIndex = transfer.status.borrow().commit;
         let dir = transfer.spec.dir.clone();
-        let sends_later = self.sends_later_checkpoints.load(Ordering::Relaxed);
-        let work = move || match export(&reader, &checkpoints, point, commit, sends_later) {
+        let work = move || match export(&reader, &checkpoints, point, commit) {
             // Retention removes the segments before their checkpoint, so this one is missing.
             Err(SnapshotExportError::Absent { index })
                 if matches!(checkpoints.load(index), Err(CheckpointError::Absent { .. }))
@@ -250,10 +246,9 @@ fn export(
     checkpoints: &CheckpointStore,
     point: (LogIndex, Term),
     commit: LogIndex,
-    sends_later: bool,
 ) -> Result<SnapshotExport, SnapshotExportError> {
     match reader.export_snapshot(checkpoints, point, commit) {
-        Err(SnapshotExportError::Absent { .. }) if sends_later => {
+        Err(SnapshotExportError::Absent { .. }) => {
             reader.export_with_later_checkpoint(checkpoints, point, commit)
         }
         exported => exported,

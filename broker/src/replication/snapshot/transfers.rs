@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -82,7 +81,6 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         let outgoing = OutgoingTransfers {
             account: parts.account.clone(),
             sent_bytes: bytes("out"),
-            sends_later_checkpoints: AtomicBool::new(false),
             rate: RateLimiter::new(Arc::clone(&parts.now), config.snapshot_bytes_per_second),
             throttle: Arc::new(CopyThrottle::new(Arc::clone(&parts.routes))),
             slots: Semaphore::new(config.snapshots_served_max.min(fitting)),
@@ -95,12 +93,6 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             tail_bytes_max: usize::try_from(config.tail_bytes_max.get()).unwrap_or(usize::MAX),
             parts,
         })
-    }
-
-    pub(in crate::replication) fn permit_later_checkpoints(&self) {
-        self.outgoing
-            .sends_later_checkpoints
-            .store(true, Ordering::Relaxed);
     }
 
     pub(in crate::replication) const fn throttle(&self) -> &Arc<CopyThrottle> {

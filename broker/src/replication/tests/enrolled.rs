@@ -6,13 +6,14 @@ use std::sync::Arc;
 use quorate_protocol::{BrokerHeartbeat, Term};
 
 use crate::peers::HeartbeatFrame;
+use crate::replication::ReplicationConfig;
 use crate::replication::machine::RaftRole;
 use crate::replication::routes::Routes;
 use crate::replication::shard::Shard;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::{Completion, GroupRequest, Input, PeerEvent};
 use crate::replication::tests::Rng;
-use crate::replication::tests::node::replica;
+use crate::replication::tests::node::{config, replica};
 use crate::replication::tests::sim::Sim;
 use crate::replication::tests::test_machine::{GROUP, TestMachine};
 use crate::replication::tests::trio::broker;
@@ -25,7 +26,6 @@ const SETTLING: u64 = 100;
 struct Brokers {
     sim: Sim,
     routes: Arc<Routes>,
-    may_enrol: bool,
     /// Everything in these directions is dropped without notice.
     cuts: Vec<(u64, u64)>,
     /// This shard takes no ticks and no messages.
@@ -41,10 +41,13 @@ impl Brokers {
     fn idle(may_enrol: bool) -> Self {
         let routes = Arc::new(Routes::default());
         routes.set(GROUP, VOTERS.map(|id| (replica(id), broker(id))).to_vec());
+        let config = ReplicationConfig {
+            shares_heartbeats: may_enrol,
+            ..config(1 << 20)
+        };
         let mut brokers = Self {
-            sim: Sim::new(1, &VOTERS),
+            sim: Sim::with_config(1, &VOTERS, config),
             routes,
-            may_enrol,
             cuts: Vec::new(),
             stuck: None,
             loses_frames: false,
@@ -79,14 +82,11 @@ impl Brokers {
     fn run(&mut self, ticks: u64) {
         for _ in 0..ticks {
             for id in VOTERS {
-                let (routes, may_enrol) = (Arc::clone(&self.routes), self.may_enrol);
+                let routes = Arc::clone(&self.routes);
                 let Some(shard) = self.shard(id) else {
                     continue;
                 };
                 shard.set_routes(routes);
-                if may_enrol {
-                    shard.permit_broker_heartbeats();
-                }
                 self.sim.tick(id);
             }
             while VOTERS.map(|id| self.carry(id)).contains(&true) {}

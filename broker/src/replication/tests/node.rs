@@ -87,7 +87,7 @@ pub(super) struct Node {
     /// The first index of the writes that were in progress at the last crash.
     torn_from: u64,
     voters: Vec<u64>,
-    pub(super) tail_bytes_max: u64,
+    pub(super) config: ReplicationConfig,
     /// The replica has another segment size after each start, as after a change of the topic's
     /// retention.
     pub(super) resized: bool,
@@ -97,7 +97,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(id: u64, voters: &[u64], tail_bytes_max: u64) -> Self {
+    pub(super) fn new(id: u64, voters: &[u64], config: ReplicationConfig) -> Self {
         Self {
             id,
             storage: Arc::new(SimulatedStorage::queued()),
@@ -109,7 +109,7 @@ impl Node {
             },
             torn_from: u64::MAX,
             voters: voters.to_vec(),
-            tail_bytes_max,
+            config,
             resized: false,
             starts: 0,
             weak: false,
@@ -168,7 +168,7 @@ impl Node {
             Arc::default(),
         );
         let spec = self.spec(&self.dir);
-        let room = self.tail_bytes_max as usize;
+        let room = self.config.tail_bytes_max.get() as usize;
         let saved = io.saved(replica(self.id));
         let (recovered, files) =
             recover(&volume, None, &spec, saved, TestMachine::default(), room).unwrap();
@@ -186,7 +186,7 @@ impl Node {
             window,
             status,
         }))));
-        let mut shard = Shard::new(config(self.tail_bytes_max));
+        let mut shard = Shard::new(self.config.clone());
         let routes = Arc::new(Routes::default());
         routes.set(GROUP, (1..10).map(|id| (replica(id), broker(id))).collect());
         shard.set_routes(routes);

@@ -81,7 +81,7 @@ impl Sim {
         self.crash(dead);
         self.stay_down = Some(dead);
         self.nodes
-            .insert(new, Node::new(new, &voters, self.tail_bytes_max));
+            .insert(new, Node::new(new, &voters, self.config.clone()));
         self.restart(new);
         self.plan = Some((dead, new));
         self.stats.replaced += 1;

@@ -10,13 +10,14 @@ use quorate_protocol::{Envelope, FRAME_HEADER_LEN, PeerBody, PeerMessage, Term};
 use quorate_storage::{CheckpointStore, IoPool as Work, StateLog, create_log, open_log};
 
 use crate::peers::Lane;
+use crate::replication::ReplicationConfig;
 use crate::replication::machine::RaftRole;
 use crate::replication::membership::Membership;
 use crate::replication::outbox::lane_of;
 use crate::replication::shard::action::{Action, Install, Swap};
 use crate::replication::shard::input::{Completion, GroupRequest, Input, PeerEvent};
 use crate::replication::tests::Rng;
-use crate::replication::tests::node::{Node, replica};
+use crate::replication::tests::node::{Node, config, replica};
 use crate::replication::tests::test_machine::{GROUP, Receipt, TestMachine, TestProposal};
 use crate::replication::ticket::{GroupError, Responder, Ticket};
 
@@ -84,7 +85,7 @@ pub(super) struct Sim {
     pub(super) silent: Option<u64>,
     /// The replica to remove, and the new one.
     pub(super) plan: Option<(u64, u64)>,
-    pub(super) tail_bytes_max: u64,
+    pub(super) config: ReplicationConfig,
 }
 
 impl Sim {
@@ -93,6 +94,10 @@ impl Sim {
     }
 
     pub(super) fn with_tail(seed: u64, voters: &[u64], tail_bytes_max: u64) -> Self {
+        Self::with_config(seed, voters, config(tail_bytes_max))
+    }
+
+    pub(super) fn with_config(seed: u64, voters: &[u64], config: ReplicationConfig) -> Self {
         let mut sim = Self {
             rng: Rng::new(seed),
             nodes: BTreeMap::new(),
@@ -119,11 +124,11 @@ impl Sim {
             stay_down: None,
             silent: None,
             plan: None,
-            tail_bytes_max,
+            config,
         };
         for id in voters {
             sim.nodes
-                .insert(*id, Node::new(*id, voters, tail_bytes_max));
+                .insert(*id, Node::new(*id, voters, sim.config.clone()));
             sim.restart(*id);
         }
         sim
@@ -361,9 +366,7 @@ impl Sim {
         if self.is_up(id) || self.stay_down == Some(id) {
             return;
         }
-        let tail_bytes_max = self.tail_bytes_max;
         let node = self.nodes.get_mut(&id).unwrap();
-        node.tail_bytes_max = tail_bytes_max;
         node.start();
         self.seen.remove(&id);
         self.feed(id, Vec::new());

@@ -319,7 +319,6 @@ fn journal_is_not_used_with_less_than_a_gibibyte_free() {
         run(async {
             let storage = Arc::new(SimulatedStorage::inline());
             let replication = start(&storage);
-            replication.permit_journal();
             let other = GroupSpec {
                 group: GroupId::new(77),
                 replica: ReplicaId::new(12),

@@ -428,7 +428,6 @@ fn leader_without_its_first_checkpoint_sends_a_later_one() {
             }
             let (member, dir) = (&cluster.members[&id], cluster.spec(id).dir);
             member.storage.remove(&dir.join(&name)).unwrap();
-            member.replication.permit_later_checkpoints();
         }
         cluster.heal();
         cluster.all_alike().await;

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use quorate_net::memory::Party;
 use quorate_net::waits::ClientWaits;
-use quorate_protocol::internal::levels::SPOOLS_LEVEL;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, MemberProcess, ProducerId, RemoteWorker,
@@ -526,7 +525,7 @@ impl Session {
             let detail = format!("producer id {producer} belongs to a spool of another principal");
             return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
         }
-        self.require_feature_level(SPOOLS_LEVEL).await
+        Ok(())
     }
 
     /// Refuses a stream that needs a higher feature level than the cluster has.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::levels::STORED_LEASES_LEVEL;
 use quorate_protocol::{
     Access, Announce, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode, FRAME_HEADER_LEN,
     Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind, Limits,
@@ -281,7 +280,7 @@ async fn run(
             },
             frame = stream.receiver.next() => match frame? {
                 Some(frame) => {
-                    if !take(session, stream, &membership, &frame).await? {
+                    if !take(stream, &membership, &frame).await? {
                         // If the group was deleted, the frame that says so is among the last ones.
                         while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
                             adapt_settings(session, group, &membership, &mut waiting);
@@ -309,7 +308,6 @@ async fn run(
 
 /// Handles a frame of the member. Returns false if the group has ended on this broker.
 async fn take(
-    session: &Session,
     stream: &mut Stream,
     membership: &Membership,
     frame: &ReceivedFrame,
@@ -332,9 +330,7 @@ async fn take(
             Ok(membership.set_demand(demand).await)
         }
         Kind::MEMBER_STATE => {
-            let mut state = MemberState::decode_frame(&frame.header, &frame.body)?;
-            state.stores_leases &=
-                session.service().metadata().feature_level() >= STORED_LEASES_LEVEL;
+            let state = MemberState::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.set_state(state).await)
         }
         Kind::WORKER_RESUMED => {

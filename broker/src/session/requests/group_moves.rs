@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::REPLAY_LEVEL;
 use quorate_protocol::{Bounded, GroupMoved, MoveCounts, MoveGroup, MovedPosition, Start};
 
 use crate::consumer_groups::MoveKind;
@@ -30,9 +29,7 @@ pub(super) async fn execute(
         check_whole_group(session, &group).await?;
     }
     check_new_position(session, &group).await?;
-    if kind == MoveKind::Replay {
-        running.metadata.require_feature_level(REPLAY_LEVEL).await?;
-    } else if !matches!(Start::try_from(wanted.start), Ok(Start::Earliest)) {
+    if kind != MoveKind::Replay && !matches!(Start::try_from(wanted.start), Ok(Start::Earliest)) {
         check_skipping(session, &group, wanted.topic.as_str())?;
     }
     running.audit_intent().await;

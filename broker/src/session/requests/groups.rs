@@ -1,6 +1,5 @@
 //! Executes requests about consumer groups.
 
-use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
     Access, AnswerDeliveries, AnswerLeases, Body, Bounded, ChangeGroup, ChangeJob,
     CountRemovedJobs, DefinedGroups, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode,
@@ -124,10 +123,6 @@ pub(super) async fn change_job(
         return Err(invalid("the record has no topic"));
     }
     running.metadata.check_fence()?;
-    running
-        .metadata
-        .require_feature_level(JOB_ACTIONS_LEVEL)
-        .await?;
     if action == JobAction::Finish {
         check_skipping(session, &*groups(session).group(group)?, topic)?;
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::HIDDEN_RECORDS_LEVEL;
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
@@ -174,10 +173,6 @@ pub(super) async fn delete_records(
     let session = running.session;
     let request = running.number;
     let name = wanted.name.as_str();
-    running
-        .metadata
-        .require_feature_level(HIDDEN_RECORDS_LEVEL)
-        .await?;
     let topology = session.service().topology();
     let valid = TopicName::try_from(name).map_err(invalid)?;
     let topic = topology.topic_named(&valid);
@@ -303,11 +298,8 @@ pub(super) fn add_details(session: &Session, wanted: &DescribeTopic, reply: &mut
     };
     let metadata = service.metadata();
     let listed = metadata.list_copies("", |other| other.id == topic.id);
-    if let Some(marks) = metadata
-        .copy_marks(&listed.copies)
-        .filter(|_| !listed.copies.is_empty())
-    {
-        reply.add(&marks);
+    if !listed.copies.is_empty() {
+        reply.add(&metadata.copy_marks(&listed.copies));
     }
     reply.add(&TopicOrigin::new(listed.copies.into_iter().next()));
     let (window, led) = led_dedup_window(session, topic);
@@ -320,8 +312,8 @@ pub(super) fn add_marks(session: &Session, reply: &mut TaggedReply) {
     // The page in the reply, because a copy may have been created or deleted since.
     let listed = CopyList::from_bytes(reply.reply.body.as_bytes()).ok();
     let metadata = session.service().metadata();
-    if let Some(marks) = listed.and_then(|listed| metadata.copy_marks(&listed.copies)) {
-        reply.add(&marks);
+    if let Some(listed) = listed {
+        reply.add(&metadata.copy_marks(&listed.copies));
     }
 }
 

@@ -4,14 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_broker::peers::Timings;
-use quorate_protocol::{
-    Bounded, ErrorCode, HelloReject, Message, PeerHello, PeerHelloAck, PeerStarts, STARTS_FEATURE,
-    StorageId, Text,
-};
+use quorate_protocol::{ErrorCode, HelloReject, Message, PeerHello, PeerHelloAck, StorageId, Text};
 use quorate_storage::SimulatedStorage;
 
 use crate::authority::{Authority, Identity};
-use crate::peers::world::{Cluster, Setup, ack, broker_identity, hello};
+use crate::peers::world::{Cluster, Setup, ack, broker_identity, hello, starts};
 use crate::world::{Refusal, dial_from};
 
 /// Connects to broker 1 with a certificate that must be refused, and returns the refusal.
@@ -100,7 +97,7 @@ async fn dialled_peer_needs_a_certificate_of_the_peer_authority() {
 /// Sends a PeerHello that must be refused. Returns the code and text, which the close repeats.
 async fn reject(cluster: &Cluster, hello: &PeerHello) -> (ErrorCode, String) {
     let mut raw = cluster.raw(2, 1).await;
-    raw.send(hello).await;
+    raw.greet(hello).await;
     let reject = raw.receive::<HelloReject>().await;
     assert_eq!((reject.min_version, reject.max_version), (1, 1));
     let (code, text) = raw.closed().await;
@@ -183,7 +180,7 @@ async fn older_process_with_the_same_id_is_fenced() {
     let older = cluster.raw_greeted(2, 1).await;
     let mut newer = cluster.raw(2, 1).await;
     newer
-        .send(&PeerHello {
+        .greet(&PeerHello {
             incarnation: 7,
             ..hello(2, 1)
         })
@@ -229,7 +226,7 @@ async fn peer_with_an_older_start_number_is_refused() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
     let mut raw = cluster.raw(2, 1).await;
-    raw.send(&PeerHello {
+    raw.greet(&PeerHello {
         starts: 5,
         ..hello(2, 1)
     })
@@ -281,11 +278,7 @@ async fn accepted_peer_is_checked_against_the_newest_record() {
     setup.volume = volume.clone();
     let node = cluster.start_as(1, setup);
     let mut raw = cluster.raw(2, 1).await;
-    let mut hello = hello(2, 1);
-    hello.features = STARTS_FEATURE;
-    raw.send(&hello).await;
-    let ids = Bounded::clipped([hello.incarnation]);
-    raw.send(&PeerStarts { last: 1, ids }).await;
+    raw.greet(&hello(2, 1)).await;
     // The record changes after the broker has stored the peer's start, and before its task
     // continues.
     while !volume.run_one() {
@@ -310,6 +303,9 @@ async fn dialled_peer_is_checked_against_the_newest_record() {
     members[1].storage = Some(StorageId::new(77));
     node.peers.set_members(members);
     send.write_all(&ack(2).to_frame()).await.unwrap();
+    send.write_all(&starts(1, ack(2).incarnation).to_frame())
+        .await
+        .unwrap();
     let refusal = node.refusal(2).await;
     assert!(refusal.contains("quorate cluster replace 2"), "{refusal}");
 }

@@ -8,7 +8,7 @@ use quorate_protocol::{BrokerId, Message};
 use quorate_tests::{PATIENCE, eventually};
 use tokio::sync::oneshot;
 
-use crate::peers::world::{Cluster, Setup, ack, number, numbered};
+use crate::peers::world::{Cluster, Setup, ack, number, numbered, starts};
 
 #[quorate_tests::test]
 async fn restarted_peer_is_connected_in_both_directions() {
@@ -162,6 +162,9 @@ async fn peer_that_does_not_answer_is_down() {
     let mut some = [0; 100];
     receive.read(&mut some).await.unwrap();
     send.write_all(&ack(2).to_frame()).await.unwrap();
+    send.write_all(&starts(1, ack(2).incarnation).to_frame())
+        .await
+        .unwrap();
     one.wait_for(2, |state| state.state == Reach::Up).await;
     one.wait_for(2, |state| state.state == Reach::Suspect).await;
     let state = one.wait_for(2, |state| state.state == Reach::Down).await;

@@ -23,8 +23,9 @@ use quorate_broker::transport::{
     BrokerTls, Crypto, EndpointParts, Limits, LinkSettings, PeerConfig, PeerEndpoint,
 };
 use quorate_protocol::{
-    BrokerId, ErrorCode, FRAME_HEADER_LEN, FrameHeader, GroupId, GroupTag, LogIndex, Message,
-    PeerBody, PeerHello, PeerHelloAck, PeerMessage, PeerPurpose, ReplicaId, StorageId, Term,
+    BrokerId, ErrorCode, FEATURE_LEVELS, FRAME_HEADER_LEN, FrameHeader, GroupId, GroupTag,
+    LEVEL_MIN, LogIndex, Message, PeerBody, PeerHello, PeerHelloAck, PeerMessage, PeerPurpose,
+    PeerStarts, ReplicaId, STARTS_FEATURE, StorageId, Term,
 };
 use quorate_storage::{KnownStarts, SimulatedStorage, StartHistory, Storage};
 use quorate_tests::{ReservedPorts, ShiftedClock};
@@ -230,7 +231,7 @@ impl Cluster {
             name: name(id),
             storage: StorageId::new(setup.storage),
             starts: StartHistory::new(setup.starts, vec![setup.incarnation]).unwrap(),
-            feature_levels: 1..=2,
+            feature_levels: FEATURE_LEVELS,
             members: setup.members.unwrap_or_else(|| self.members.clone()),
             addresses: setup.addresses,
             timings: setup.timings,
@@ -312,8 +313,9 @@ impl Cluster {
     /// The same, after the exchange of PeerHello and PeerHelloAck.
     pub(super) async fn raw_greeted(&self, id: u16, to: u16) -> Raw {
         let mut raw = self.raw(id, to).await;
-        raw.send(&hello(id, to)).await;
+        raw.greet(&hello(id, to)).await;
         let ack = raw.receive::<PeerHelloAck>().await;
+        raw.receive::<PeerStarts>().await;
         assert_eq!(ack.broker, BrokerId::new(to));
         raw
     }
@@ -363,6 +365,11 @@ pub(super) struct Raw {
 }
 
 impl Raw {
+    pub(super) async fn greet(&mut self, hello: &PeerHello) {
+        self.send(hello).await;
+        self.send(&starts(hello.starts, hello.incarnation)).await;
+    }
+
     pub(super) async fn send(&mut self, message: &impl Message) {
         self.send.write_all(&message.to_frame()).await.unwrap();
     }
@@ -414,7 +421,7 @@ pub(super) fn hello(id: u16, to: u16) -> PeerHello {
     PeerHello {
         min_version: 1,
         max_version: 1,
-        features: 0,
+        features: STARTS_FEATURE,
         kinds: quorate_protocol::Bounded::empty(),
         cluster: quorate_protocol::Text::clipped("prod"),
         broker: BrokerId::new(id),
@@ -423,23 +430,29 @@ pub(super) fn hello(id: u16, to: u16) -> PeerHello {
         starts: 1,
         expects: BrokerId::new(to),
         purpose: PeerPurpose::RAFT,
-        feature_level_min: 1,
-        feature_level_max: 1,
+        feature_level_min: LEVEL_MIN,
+        feature_level_max: LEVEL_MIN,
         now: quorate_protocol::HybridTime::new(0),
     }
+}
+
+/// The frame that follows the PeerHello or PeerHelloAck of a process.
+pub(super) fn starts(last: u64, incarnation: u64) -> PeerStarts {
+    let ids = quorate_protocol::Bounded::clipped([incarnation]);
+    PeerStarts { last, ids }
 }
 
 /// The PeerHelloAck of broker `id`.
 pub(super) fn ack(id: u16) -> PeerHelloAck {
     PeerHelloAck {
         version: 1,
-        features: 0,
+        features: STARTS_FEATURE,
         kinds: quorate_protocol::Bounded::empty(),
         broker: BrokerId::new(id),
         storage: StorageId::new(u128::from(id)),
         incarnation: u64::from(id) * 100,
-        feature_level_min: 1,
-        feature_level_max: 1,
+        feature_level_min: LEVEL_MIN,
+        feature_level_max: LEVEL_MIN,
         now: quorate_protocol::HybridTime::new(0),
     }
 }

@@ -322,28 +322,3 @@ async fn copies_that_run_at_once_lose_no_message() {
     numbers.dedup();
     assert_eq!(numbers, all(0..210));
 }
-
-#[quorate_tests::test]
-async fn spool_is_blocked_until_level_3_is_finalized() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 2);
-    let runs = brokers.start_cluster(1).await;
-    let client = brokers.application(&runs).await;
-    client.admin().create_topic(TOPIC).await.unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let spool = client.spool(dir.path(), TOPIC).await.unwrap();
-    spool.send_all((0..10).map(message)).await.unwrap();
-    assert_eq!(
-        spool.drain(PATIENCE).await.unwrap_err().kind(),
-        ErrorKind::FeatureNotFinalized
-    );
-    spool.close().await.unwrap();
-    assert!(Spool::inspect(dir.path()).unwrap().blocked && records(&client).await.is_empty());
-    runs.into_iter().for_each(crate::brokers::BrokerRun::drain);
-    brokers.set_newest_level(1, 3);
-    let runs = brokers.start_cluster(1).await;
-    let client = brokers.application(&runs).await;
-    client.admin().finalize().await.unwrap();
-    forward(client.spool(dir.path(), TOPIC), 0..0).await;
-    assert_eq!(sorted(&records(&client).await), all(0..10));
-}

@@ -298,10 +298,6 @@ impl Host for BrokerHost {
         self.ask(caller, |_, requester| requester.authorize_stream(access))
     }
 
-    fn brokers_know_callers(&self) -> bool {
-        self.monitor.authorizer().brokers_know_callers()
-    }
-
     fn check_revocation(&self, caller: &Caller) -> Result<(), String> {
         let principal = principal(&self.cluster, caller.principal())?;
         let (who, origin) = (Requester::over_http(&principal), origin(caller));

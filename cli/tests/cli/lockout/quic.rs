@@ -10,7 +10,9 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use quorate_protocol::internal::FieldWriter;
 use quorate_protocol::*;
-use quorate_protocol::{AnswerLeases, LeasesAnswered, REQUIRED_FEATURES};
+use quorate_protocol::{
+    AnswerLeases, LEVEL_MIN, LeasesAnswered, PeerStarts, REQUIRED_FEATURES, STARTS_FEATURE,
+};
 use quorate_tests::eventually;
 use rustls::ClientConfig;
 
@@ -89,10 +91,14 @@ impl Pipe {
         )
     }
 
+    async fn tell(&mut self, message: &impl Message) -> Verdict {
+        let sent = self.send.write_all(&message.to_frame()).await;
+        sent.map_err(|error| self.broken(error))
+    }
+
     /// Sends a frame, and waits for its answer or a rejection.
     async fn ask<M: Message>(&mut self, question: &impl Message) -> Verdict<M> {
-        let sent = self.send.write_all(&question.to_frame()).await;
-        sent.map_err(|error| self.broken(error))?;
+        self.tell(question).await?;
         loop {
             let mut header = [0; FRAME_HEADER_LEN];
             let read = self.receive.read_exact(&mut header).await;
@@ -186,7 +192,7 @@ impl QuicVisit {
         let hello = PeerHello {
             min_version: 1,
             max_version: 1,
-            features: 0,
+            features: STARTS_FEATURE,
             kinds: Bounded::empty(),
             cluster: Text::clipped(CLUSTER),
             broker: holder.broker(),
@@ -195,11 +201,16 @@ impl QuicVisit {
             starts: 1,
             expects: to,
             purpose,
-            feature_level_min: *FEATURE_LEVELS.start(),
+            feature_level_min: LEVEL_MIN,
             feature_level_max: *FEATURE_LEVELS.end(),
             now: HybridTime::new(0),
         };
-        visit.control.ask::<PeerHelloAck>(&hello).await?;
+        let ids = Bounded::clipped([hello.incarnation]);
+        visit.control.tell(&hello).await?;
+        visit
+            .control
+            .ask::<PeerHelloAck>(&PeerStarts { last: 1, ids })
+            .await?;
         Ok(visit)
     }
 

@@ -176,31 +176,6 @@ impl QueuePartition {
         });
     }
 
-    /// Ends the receipt leases that a replay in the next write would put behind earlier records of
-    /// their keys. From feature level 7 on, such a replay is a rewind instead.
-    pub(crate) fn end_replayed_leases(&mut self, settings: &GroupSettings) {
-        if self.is_writing() || !self.free.orders_keys() {
-            return;
-        }
-        let starts = self.changes.iter().filter_map(|change| match change {
-            CursorChange::Replay { from, .. } => Some(*from),
-            _ => None,
-        });
-        let Some(from) = starts.min() else {
-            return;
-        };
-
-        let timed = self
-            .leases
-            .range(from..)
-            .filter(|(_, lease)| lease.is_timed());
-        let jobs =
-            timed.map(|(offset, _)| self.with_lease(KnownJob::new(*offset, JobState::RUNNING)));
-        for job in jobs.collect::<Vec<_>>() {
-            self.retry_job(&job, settings);
-        }
-    }
-
     pub(crate) fn take_from_holder(&mut self, offset: Offset) {
         if let Some(id) = self.holder_of(offset) {
             self.take_held(id, offset, offset.next());

@@ -42,12 +42,10 @@ impl Dispatcher {
         let failed = failed.count() as u64;
         let topic = partition.spec().name.as_str();
         let failures = (failed > 0).then(|| parts.metrics.group_failures(&group.name, topic));
-        let level = parts.metadata.feature_level();
         let now_us = parts.clock.now_micros();
 
         self.writes.spawn(async move {
-            let result =
-                positions::write(&partition, &group, changes, log_start, level, now_us).await;
+            let result = positions::write(&partition, &group, changes, log_start, now_us).await;
             if let (Ok(()), Some(failures)) = (result, failures) {
                 failures.attempts.add(failed);
             }

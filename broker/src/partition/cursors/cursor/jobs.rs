@@ -83,7 +83,7 @@ mod tests {
     use super::*;
     use crate::partition::cursors::change::{CursorChange, decode_changes, encode_changes};
 
-    fn failure(offset: u64, level: u16) -> CursorChange {
+    fn failure(offset: u64) -> CursorChange {
         let change = CursorChange::Fail {
             offset: Offset::new(offset),
             attempts: 2,
@@ -94,7 +94,7 @@ mod tests {
             },
             reason: "no".to_owned(),
         };
-        change.at_level(level).unwrap()
+        change.into_stored()
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
             attempts: 2,
             revoked_from: Some(MemberId::new(7)),
         };
-        let changes = [retry, CursorChange::Finish { offset }, failure(5, 6)];
+        let changes = [retry, CursorChange::Finish { offset }, failure(5)];
         let changes = changes.map(|change| (ConsumerGroupId::new(1), change));
         let stored = b"\x01\x03\x14\x01\x05\x02\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x15\x01\x05\x16\x01\x05\x02\x03\x04\x02no";
         assert_eq!(encode_changes(&changes), stored);
@@ -113,15 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn reasons_of_failures_need_level_six_and_evict_none() {
-        for (level, stored) in [(5, 0), (6, REASONS_MAX as u64)] {
-            let mut cursor = GroupCursor::new(Offset::ZERO);
-            for offset in 0..=REASONS_MAX as u64 {
-                cursor.apply(failure(offset, level));
-            }
-            cursor.apply(CursorChange::Reopen);
-            let offsets = cursor.details.reasons.keys();
-            assert!(offsets.map(|offset| offset.get()).eq(0..stored));
+    fn reasons_of_failures_evict_none() {
+        let mut cursor = GroupCursor::new(Offset::ZERO);
+        for offset in 0..=REASONS_MAX as u64 {
+            cursor.apply(failure(offset));
         }
+        cursor.apply(CursorChange::Reopen);
+        let offsets = cursor.details.reasons.keys();
+        assert!(offsets.map(|offset| offset.get()).eq(0..REASONS_MAX as u64));
     }
 }

@@ -76,17 +76,16 @@ mod tests {
     const GROUP: ConsumerGroupId = ConsumerGroupId::new(1);
     const WAITING: Offset = Offset::new(5);
 
-    fn apply(cursors: &mut Cursors, change: CursorChange, level: u16) {
-        if let Some(change) = change.at_level(level) {
-            cursors.apply(&encode_changes(&[(GROUP, change)])).unwrap();
-        }
+    fn apply(cursors: &mut Cursors, change: CursorChange) {
+        let record = encode_changes(&[(GROUP, change.into_stored())]);
+        cursors.apply(&record).unwrap();
     }
 
     /// The second and the fourth of four attempts have waited, and the last answer came twice.
-    fn cursors_at(level: u16) -> Cursors {
+    fn four_attempts(stores_waits: bool) -> Cursors {
         let offset = WAITING;
         let mut cursors = Cursors::default();
-        apply(&mut cursors, CursorChange::Begin { next: offset }, level);
+        apply(&mut cursors, CursorChange::Begin { next: offset });
 
         for attempt in [1, 2, 3, 4, 4] {
             let failure = CursorChange::Fail {
@@ -96,9 +95,9 @@ mod tests {
                 delay: RetryDelay::default(),
                 reason: String::new(),
             };
-            apply(&mut cursors, failure, level);
-            if attempt % 2 == 0 {
-                apply(&mut cursors, CursorChange::Wait { offset, attempt }, level);
+            apply(&mut cursors, failure);
+            if stores_waits && attempt % 2 == 0 {
+                apply(&mut cursors, CursorChange::Wait { offset, attempt });
             }
         }
         cursors
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_need_level_nine_and_have_stable_bytes() {
+    fn waits_have_stable_bytes() {
         let wait = CursorChange::Wait {
             offset: WAITING,
             attempt: 4,
@@ -126,28 +125,31 @@ mod tests {
             encode_changes(&[(GROUP, wait)]),
             b"\x01\x01\x1c\x01\x05\x04"
         );
-        assert_eq!([8, 9].map(|level| failures(&cursors_at(level))), [4, 2]);
-        assert_eq!(stored(&cursors_at(8)), b"");
+        assert_eq!(
+            [false, true].map(|waits| failures(&four_attempts(waits))),
+            [4, 2]
+        );
+        assert_eq!(stored(&four_attempts(false)), b"");
 
-        let bytes = stored(&cursors_at(9));
-        let mut restored = cursors_at(8);
+        let bytes = stored(&four_attempts(true));
+        let mut restored = four_attempts(false);
         let mut reader = Reader::new(&bytes);
         restored.decode_deliveries_and_waits(&mut reader).unwrap();
 
         assert!(bytes.ends_with(b"\x01\x05\x02\x04"), "{bytes:?}");
-        assert_eq!(restored, cursors_at(9));
+        assert_eq!(restored, four_attempts(true));
     }
 
     #[test]
     fn retry_by_an_operator_keeps_the_waits() {
-        let mut cursors = cursors_at(9);
+        let mut cursors = four_attempts(true);
         let retry = CursorChange::Retry {
             offset: WAITING,
             attempts: 4,
             revoked_from: None,
         };
 
-        apply(&mut cursors, retry, 9);
+        apply(&mut cursors, retry);
 
         assert_eq!(failures(&cursors), 2);
     }
