@@ -1,58 +1,47 @@
 //! Text as Windows programs write it: with a byte-order mark, or in UTF-16.
 
-/// The byte-order mark in each encoding.
-const UTF_8: &[u8] = b"\xef\xbb\xbf";
-const UTF_16_LITTLE: &[u8] = b"\xff\xfe";
-const UTF_16_BIG: &[u8] = b"\xfe\xff";
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 
-/// The encoding of a text, from its first bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
-    /// UTF-8, or any other encoding in which a newline is one byte.
-    Bytes,
-    Utf16Little,
-    Utf16Big,
-}
+/// The encoding of a text. Without a mark of UTF-16 its bytes stay as they are, valid or not.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Encoding(&'static encoding_rs::Encoding);
 
 impl Encoding {
     /// The encoding that the byte-order mark names.
     pub(crate) fn of(text: &[u8]) -> Self {
-        match text {
-            text if text.starts_with(UTF_16_LITTLE) => Self::Utf16Little,
-            text if text.starts_with(UTF_16_BIG) => Self::Utf16Big,
-            _ => Self::Bytes,
-        }
+        Self(encoding_rs::Encoding::for_bom(text).map_or(UTF_8, |(encoding, _)| encoding))
+    }
+
+    /// Whether the next byte decides if the last one of `line` has ended it.
+    pub(crate) fn needs_one_byte(self, line: &[u8]) -> bool {
+        self.0 == UTF_16LE && !line.len().is_multiple_of(2)
     }
 
     /// The carriage return or newline with which a line ends.
     pub(crate) fn line_end(self, line: &[u8]) -> Option<u8> {
-        let last = match (self, line) {
-            (Self::Bytes, [.., last]) => last,
+        let last = match line {
+            [.., last] if self.0 == UTF_8 => last,
             _ if !line.len().is_multiple_of(2) => return None,
-            (Self::Utf16Little, [.., last, 0]) | (Self::Utf16Big, [.., 0, last]) => last,
+            [.., last, 0] if self.0 == UTF_16LE => last,
+            [.., 0, last] if self.0 == UTF_16BE => last,
             _ => return None,
         };
         matches!(last, b'\r' | b'\n').then_some(*last)
     }
 
     /// The text without its byte-order mark. UTF-16 becomes UTF-8, or `None` if it is not valid.
-    pub(crate) fn decode(self, text: Vec<u8>) -> Option<Vec<u8>> {
-        let mut text = match self {
-            Self::Bytes => text,
-            Self::Utf16Little => from_utf_16(&text, u16::from_le_bytes)?,
-            Self::Utf16Big => from_utf_16(&text, u16::from_be_bytes)?,
-        };
-        if text.starts_with(UTF_8) {
-            text.drain(..UTF_8.len());
+    pub(crate) fn decode(self, mut text: Vec<u8>) -> Option<Vec<u8>> {
+        if self.0 != UTF_8 {
+            let decoded = self
+                .0
+                .decode_without_bom_handling_and_without_replacement(&text)?;
+            text = decoded.into_owned().into_bytes();
+        }
+
+        let mark = "\u{feff}".as_bytes();
+        if text.starts_with(mark) {
+            text.drain(..mark.len());
         }
         Some(text)
     }
-}
-
-fn from_utf_16(text: &[u8], read: fn([u8; 2]) -> u16) -> Option<Vec<u8>> {
-    let (units, []) = text.as_chunks::<2>() else {
-        return None;
-    };
-    let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(read)).collect();
-    text.ok().map(String::into_bytes)
 }

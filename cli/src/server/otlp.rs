@@ -57,8 +57,6 @@ impl SpanSink for Exporter {
 struct Collector {
     host: String,
     path: String,
-    /// The fallback path, tried if the collector answers 404.
-    other_path: Option<String>,
     routes: Arc<NameDialer>,
     broker: String,
 }
@@ -68,11 +66,9 @@ struct Collector {
 pub(crate) fn start(endpoint: &str, broker: &str) -> Arc<dyn SpanSink> {
     let place = endpoint.trim_start_matches("http://");
     let (host, path) = place.split_once('/').unwrap_or((place, ""));
-    let (path, other_path) = paths(path);
     let collector = Collector {
         host: host.to_owned(),
-        path,
-        other_path,
+        path: traces_path(path),
         routes: Arc::new(NameDialer::new(false)),
         broker: broker.to_owned(),
     };
@@ -83,23 +79,16 @@ pub(crate) fn start(endpoint: &str, broker: &str) -> Arc<dyn SpanSink> {
     Arc::new(Exporter { waiting, dropped })
 }
 
-/// The trace path of a collector, and its fallback. An endpoint is a base URL, as for
-/// `OTEL_EXPORTER_OTLP_ENDPOINT`; one with a path may also be the full URL, as for
-/// `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`.
-fn paths(path: &str) -> (String, Option<String>) {
-    let path = match path.trim_end_matches('/') {
-        "" => return (TRACES.to_owned(), None),
-        path => format!("/{path}"),
-    };
-    if path.ends_with(TRACES) {
-        (path, None)
-    } else {
-        (format!("{path}{TRACES}"), Some(path))
-    }
+/// The path for traces at a collector. An endpoint is a base URL, as for
+/// `OTEL_EXPORTER_OTLP_ENDPOINT`, unless it ends with that path already.
+fn traces_path(path: &str) -> String {
+    let path = format!("/{path}");
+    let base = path.trim_end_matches('/');
+    format!("{}{TRACES}", base.strip_suffix(TRACES).unwrap_or(base))
 }
 
 impl Collector {
-    async fn serve(mut self, mut spans: mpsc::Receiver<Span>, dropped: Arc<AtomicU64>) {
+    async fn serve(self, mut spans: mpsc::Receiver<Span>, dropped: Arc<AtomicU64>) {
         let mut batch = Vec::new();
         let mut reached = true;
         let mut ticks = interval(INTERVAL);
@@ -135,16 +124,9 @@ impl Collector {
         }
     }
 
-    async fn send(&mut self, spans: &[Span]) -> io::Result<()> {
+    async fn send(&self, spans: &[Span]) -> io::Result<()> {
         let body = serde_json::to_string(&request(&self.broker, spans))?;
-        let mut answer = self.post(&body).await?;
-        if let Some(other) = &mut self.other_path
-            && answer.status == StatusCode::NOT_FOUND
-        {
-            mem::swap(&mut self.path, other);
-            answer = self.post(&body).await?;
-        }
-        check_status(&answer)
+        check_status(&self.post(&body).await?)
     }
 
     /// Sends a request and returns the head of the response.
@@ -339,10 +321,9 @@ mod tests {
     #[tokio::test]
     async fn only_a_success_status_is_accepted() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut collector = Collector {
+        let collector = Collector {
             host: listener.local_addr().unwrap().to_string(),
             path: TRACES.to_owned(),
-            other_path: None,
             routes: Arc::new(NameDialer::new(false)),
             broker: "broker-1".to_owned(),
         };
@@ -393,10 +374,5 @@ mod tests {
             let request = serve(&listener, "200 OK").await;
             assert_eq!(request, format!("POST {expected} HTTP/1.1"));
         }
-        let exporter = start(&format!("http://{address}/spans"), "broker-1");
-        exporter.record(span(1));
-        let request = serve(&listener, "404 Not Found").await;
-        assert_eq!(request, "POST /spans/v1/traces HTTP/1.1");
-        assert_eq!(serve(&listener, "200 OK").await, "POST /spans HTTP/1.1");
     }
 }

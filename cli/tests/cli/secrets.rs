@@ -66,7 +66,7 @@ impl UnusableKeys {
             (
                 "glued",
                 key.replace("KEY-----\n", "KEY----").into_bytes(),
-                "no private key",
+                "cut off",
             ),
             ("truncated", half.into(), "cut off"),
             ("empty", Vec::new(), "empty"),

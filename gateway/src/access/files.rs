@@ -129,15 +129,14 @@ pub(crate) fn read_public(path: &Path) -> io::Result<String> {
 
 /// The text without a byte-order mark, which editors on Windows add.
 fn read_small(file: File) -> io::Result<String> {
-    let invalid = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason);
     let bytes = quorate_pem::read_at_most(file, quorate_pem::FILE_BYTES_MAX)?;
-    if matches!(
-        bytes.as_slice(),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] | [1..=0x7f, 0, ..]
-    ) {
-        return Err(invalid("it is saved as UTF-16: save it as UTF-8"));
-    }
-    let text = std::str::from_utf8(&bytes).map_err(|_| invalid("it is not UTF-8 text"))?;
+    let text = std::str::from_utf8(&bytes).map_err(|error| {
+        let reason = format!(
+            "it is not UTF-8, at byte {}: save it as UTF-8",
+            error.valid_up_to()
+        );
+        io::Error::new(io::ErrorKind::InvalidData, reason)
+    })?;
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())
 }
 
@@ -151,17 +150,19 @@ mod tests {
     const SERVICE: u32 = 996;
 
     #[test]
-    fn byte_order_mark_is_skipped_and_utf_16_is_named() {
+    fn byte_order_mark_is_skipped_and_other_encodings_are_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |bytes: &[u8]| {
             fs::write(&file, bytes).unwrap();
             read_public(file.path()).map_err(|error| error.to_string())
         };
         assert_eq!(read(b"\xef\xbb\xbf{}").unwrap(), "{}");
-        for text in [&b"\xff\xfe{\0"[..], b"\xfe\xff\0{", b"{\0", b"\0{"] {
-            assert!(read(text).unwrap_err().contains("UTF-16"), "{text:?}");
-        }
-        assert!(read(b"{\xff").unwrap_err().contains("not UTF-8"));
+        assert!(
+            read(b"\xff\xfe{\0")
+                .unwrap_err()
+                .contains("not UTF-8, at byte 0")
+        );
+        assert!(read(b"{\xff").unwrap_err().contains("not UTF-8, at byte 1"));
     }
 
     #[test]

@@ -124,22 +124,23 @@ pub(crate) async fn read_unexpected(body: Body, memory: &CallerMemory) -> Result
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     let mark = BYTE_ORDER_MARK.as_bytes();
     let bytes = bytes.strip_prefix(mark).unwrap_or(bytes);
-    if matches!(
-        bytes,
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..]
-    ) {
-        return Err(Problem::invalid("the body is UTF-16: send it as UTF-8"));
-    }
     if !is_shallow(bytes) {
         return Err(Problem::invalid("the body is nested too deeply"));
     }
-    serde_json::from_slice(bytes).map_err(|error| match bytes.trim_ascii_start() {
+    serde_json::from_slice(bytes).map_err(|error| match str::from_utf8(bytes) {
+        Err(cause) => not_utf_8(cause.valid_up_to()),
         // serde takes the items for the fields of the object, so its error is about the first item.
-        [b'[', ..] => Problem::invalid(
+        Ok(text) if text.trim_ascii_start().starts_with('[') => Problem::invalid(
             r#"the body is a JSON array: send an object, such as {"records":[{"value":..}]} to publish"#,
         ),
-        _ => Problem::invalid(format!("the body is invalid: {error}")),
+        Ok(_) => Problem::invalid(format!("the body is invalid: {error}")),
     })
+}
+
+pub(super) fn not_utf_8(at: usize) -> Problem {
+    Problem::invalid(format!(
+        "the body is not UTF-8, at byte {at}: send it as UTF-8"
+    ))
 }
 
 fn is_json(headers: &HeaderMap) -> bool {

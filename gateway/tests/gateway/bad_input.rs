@@ -62,8 +62,8 @@ async fn refusal_names_the_cause_in_a_short_text() {
     for (body, cause) in [
         (id.into_bytes(), "must be a UUID"),
         (field.into_bytes(), "expected `records`"),
-        (b"\xff\xfe{\0}\0".to_vec(), "UTF-16"),
-        (b"{\0}\0".to_vec(), "UTF-16"),
+        (b"\xff\xfe{\0}\0".to_vec(), "not UTF-8, at byte 0"),
+        (b"{\"caf\xe9\":1}".to_vec(), "not UTF-8, at byte 5"),
     ] {
         let answer = admin.post(RECORDS, body).await;
         assert!(answer.body.len() < 1_500);

@@ -144,7 +144,7 @@ async fn malformed_request_ingests_nothing() {
         ("", &[NDJSON], deep.as_bytes(), "nested too deeply"),
         ("", &[NDJSON], &gzip("1"), "Content-Encoding: gzip"),
         ("", &[GZIP], b"plain text, in fact", "is not gzip"),
-        ("split=lines", &[], b"\xff\xfe1\0", "UTF-16"),
+        ("split=lines", &[], b"\xff\xfe1\0", "not UTF-8, at byte 0"),
         ("split=array", &[], b"[1] 2", "not a JSON array"),
         ("split=words", &[], b"1", "`lines`"),
         ("ack=none", &[], b"1", "unknown field"),

@@ -17,11 +17,12 @@ mod section;
 
 use std::path::Path;
 
+use rustls_pki_types::pem::SectionKind;
 use rustls_pki_types::{
     CertificateDer, CertificateRevocationListDer, CertificateSigningRequestDer, PrivateKeyDer,
 };
 
-use crate::section::{BYTE_ORDER_MARK, Section};
+use crate::section::{BYTE_ORDER_MARK, of_type};
 
 pub use crate::error::PemError;
 pub use crate::file::{FILE_BYTES_MAX, read_at_most, read_file, read_text_file};
@@ -41,14 +42,16 @@ const KEY_TEXT_BYTES_MIN: usize = 60;
 /// The file has no certificate, or one of them is invalid: a bundle is accepted as a whole or not
 /// at all.
 pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let sections = section::all(text);
-    let certificates = sections.iter().filter(|section| section.is_certificate());
-    let found: Vec<_> = certificates.map(Section::read).collect::<Result<_, _>>()?;
-    if found.is_empty() {
-        Err(no_certificate(text, &sections))
-    } else {
-        Ok(found)
+    let text = String::from_utf8_lossy(text);
+    let found: Vec<_> = of_type(&section::all(&text)?).collect();
+    if !found.is_empty() {
+        return Ok(found);
     }
+    Err(match format_problem(&text, PemError::BINARY_CERTIFICATE) {
+        Some(problem) => problem,
+        None if text.contains("PRIVATE KEY-----") => PemError::KEY_FOR_CERTIFICATE,
+        None => PemError::NO_CERTIFICATE,
+    })
 }
 
 /// Like [`certificates`], for a file of trusted CAs.
@@ -56,7 +59,8 @@ pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErro
 /// # Errors
 /// Also if the file has a revocation list: its owner would rely on a list that nothing reads.
 pub fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    if section::all(text).iter().any(Section::is_revocation_list) {
+    let sections = section::all(&String::from_utf8_lossy(text))?;
+    if sections.iter().any(|(kind, _)| *kind == SectionKind::Crl) {
         Err(PemError::LIST_AMONG_AUTHORITIES)
     } else {
         certificates(text)
@@ -76,38 +80,24 @@ pub fn revocation_lists(
     ),
     PemError,
 > {
-    let sections = section::all(text);
-    let (lists, others): (Vec<_>, Vec<_>) = sections
-        .iter()
-        .partition(|section| section.is_revocation_list());
+    let text = String::from_utf8_lossy(text);
+    let sections = section::all(&text)?;
+    let lists: Vec<_> = of_type(&sections).collect();
     if lists.is_empty() {
-        return Err(match format_problem(text, sections.is_empty()) {
-            Some(FormatProblem::Binary) => PemError::BINARY_LIST,
-            Some(FormatProblem::Text(error)) => error,
-            None => PemError::NO_LIST,
-        });
+        return Err(format_problem(&text, PemError::BINARY_LIST).unwrap_or(PemError::NO_LIST));
     }
-    let lists = lists
-        .into_iter()
-        .map(Section::read)
-        .collect::<Result<_, _>>()?;
-    if !others.iter().all(|section| section.is_certificate()) || has_remains(text, sections.len()) {
+
+    let certificates: Vec<_> = of_type(&sections).collect();
+    if has_remains(&text, lists.len() + certificates.len()) {
         return Err(PemError::OTHER_THAN_LISTS);
     }
-    let certificates = others.into_iter().map(Section::read);
-    Ok((lists, certificates.collect::<Result<_, _>>()?))
+    Ok((lists, certificates))
 }
 
 /// Whether the text has binary data, or the first or last line of more than `sections` sections.
-fn has_remains(text: &[u8], sections: usize) -> bool {
-    let count = |mark: &[u8]| {
-        text.windows(mark.len())
-            .filter(|part| *part == mark)
-            .count()
-    };
-    text.iter().any(|byte| *byte < b'\t')
-        || count(b"-----BEGIN") > sections
-        || count(b"-----END") > sections
+fn has_remains(text: &str, sections: usize) -> bool {
+    let is_more = |marker| text.matches(marker).count() > sections;
+    is_binary(text) || is_more("-----BEGIN") || is_more("-----END")
 }
 
 /// The first certificate in the text of a file.
@@ -115,9 +105,7 @@ fn has_remains(text: &[u8], sections: usize) -> bool {
 /// # Errors
 /// The file has no certificate, or it is invalid.
 pub fn certificate(text: &[u8]) -> Result<CertificateDer<'static>, PemError> {
-    let sections = section::all(text);
-    let first = sections.iter().find(|section| section.is_certificate());
-    first.map_or_else(|| Err(no_certificate(text, &sections)), Section::read)
+    certificates(text).map(|mut all| all.swap_remove(0))
 }
 
 /// The first certificate signing request in the text of a file.
@@ -125,14 +113,12 @@ pub fn certificate(text: &[u8]) -> Result<CertificateDer<'static>, PemError> {
 /// # Errors
 /// The file has no request, or it cannot be read.
 pub fn signing_request(text: &[u8]) -> Result<CertificateSigningRequestDer<'static>, PemError> {
-    let sections = section::all(text);
-    if let Some(request) = sections.iter().find(|section| section.is_request()) {
-        return request.read();
-    }
-    Err(match format_problem(text, sections.is_empty()) {
-        Some(FormatProblem::Text(error)) => error,
-        _ => PemError::NO_REQUEST,
-    })
+    // The label that keytool and certreq write (RFC 7468 §7).
+    let text =
+        String::from_utf8_lossy(text).replace("NEW CERTIFICATE REQUEST", "CERTIFICATE REQUEST");
+    let request = of_type(&section::all(&text)?).next();
+    request
+        .ok_or_else(|| format_problem(&text, PemError::NO_REQUEST).unwrap_or(PemError::NO_REQUEST))
 }
 
 /// The first private key in the text of a file.
@@ -140,16 +126,13 @@ pub fn signing_request(text: &[u8]) -> Result<CertificateSigningRequestDer<'stat
 /// # Errors
 /// The file has no private key, or it cannot be read, for example because it is encrypted.
 pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
-    let sections = section::all(text);
-    if let Some(key) = sections.iter().find(|section| section.is_private_key()) {
-        return key.read();
-    }
-    Err(match format_problem(text, sections.is_empty()) {
-        Some(FormatProblem::Binary) => PemError::BINARY_KEY,
-        Some(FormatProblem::Text(error)) => error,
-        None if sections.iter().any(Section::is_encrypted_key) => PemError::ENCRYPTED,
-        None if sections.iter().any(Section::is_private) => PemError::OTHER_KEY,
-        None if sections.iter().any(Section::is_certificate) => PemError::CERTIFICATE_FOR_KEY,
+    let text = String::from_utf8_lossy(text);
+    let key = of_type(&section::all(&text)?).next();
+    key.ok_or_else(|| match format_problem(&text, PemError::BINARY_KEY) {
+        Some(problem) => problem,
+        None if text.contains("ENCRYPTED PRIVATE KEY-----") => PemError::ENCRYPTED,
+        None if text.contains("PRIVATE KEY-----") => PemError::OTHER_KEY,
+        None if text.contains("CERTIFICATE-----") => PemError::CERTIFICATE_FOR_KEY,
         None => PemError::NO_KEY,
     })
 }
@@ -185,35 +168,21 @@ pub fn is_content(path: &Path) -> bool {
             && text.bytes().all(is_base64)
 }
 
-fn no_certificate(text: &[u8], sections: &[Section<'_>]) -> PemError {
-    match format_problem(text, sections.is_empty()) {
-        Some(FormatProblem::Binary) => PemError::BINARY_CERTIFICATE,
-        Some(FormatProblem::Text(error)) => error,
-        None if sections.iter().any(Section::is_private) => PemError::KEY_FOR_CERTIFICATE,
-        None => PemError::NO_CERTIFICATE,
+/// The error if the file's format is why a section is missing. `binary` is that for DER.
+fn format_problem(text: &str, binary: PemError) -> Option<PemError> {
+    if text.trim_start_matches(BYTE_ORDER_MARK).trim().is_empty() {
+        Some(PemError::EMPTY)
+    } else if text.contains("B\0E\0G\0I\0N") {
+        Some(PemError::UTF_16)
+    } else if text.contains("-----\\") {
+        Some(PemError::ESCAPED)
+    } else {
+        is_binary(text).then_some(binary)
     }
 }
 
-/// What is wrong with a file that is not PEM text.
-enum FormatProblem {
-    Binary,
-    Text(PemError),
-}
-
-/// Finds out whether the file's format is the reason why a section is missing.
-fn format_problem(text: &[u8], has_no_section: bool) -> Option<FormatProblem> {
-    let content = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-    if content.trim_ascii().is_empty() {
-        return Some(FormatProblem::Text(PemError::EMPTY));
-    }
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Some(FormatProblem::Text(PemError::UTF_16));
-    }
-    if section::cut(text, b"-----\\").is_some() {
-        return Some(FormatProblem::Text(PemError::ESCAPED));
-    }
-    let is_binary = has_no_section && text.iter().any(|byte| *byte < b'\t');
-    is_binary.then_some(FormatProblem::Binary)
+fn is_binary(text: &str) -> bool {
+    text.bytes().any(|byte| byte < b'\t')
 }
 
 #[cfg(test)]
@@ -253,6 +222,7 @@ mod tests {
             format!("{mark}{CERTIFICATE}{CERTIFICATE}"),
             format!("{CERTIFICATE}{mark}{CERTIFICATE}"),
             format!("{glued}{CERTIFICATE}"),
+            format!("{CERTIFICATE}{CERTIFICATE}").replace('\n', "\n  "),
             format!("{CERTIFICATE}{CERTIFICATE}").replace('\n', "\r\n"),
             format!("{CERTIFICATE}{CERTIFICATE}").replace('\n', " "),
         ] {
@@ -266,6 +236,9 @@ mod tests {
         assert_eq!(certificates(commented.as_bytes()).unwrap().len(), 1);
         let cut = format!("{CERTIFICATE}{}", CERTIFICATE.split_at(40).0);
         assert_eq!(certificate_error(cut), PemError::TRUNCATED);
+        // The library joins a section without an end to the next one.
+        let unended = format!("-----BEGIN CERTIFICATE-----\nMAQCAgEI\n{CERTIFICATE}");
+        assert_eq!(certificate_error(unended), PemError::TRUNCATED);
     }
 
     #[test]
@@ -280,7 +253,7 @@ mod tests {
             ("0\u{3}\u{2}".to_owned(), PemError::BINARY_LIST),
             (CERTIFICATE.to_owned(), PemError::NO_LIST),
             (after_list(list.split_at(30).0), PemError::TRUNCATED),
-            (after_list(list.split_at(15).0), PemError::OTHER_THAN_LISTS),
+            (after_list(list.split_at(15).0), PemError::TRUNCATED),
             (after_list(list.split_at(5).1), PemError::OTHER_THAN_LISTS),
             (after_list("0\u{3}\u{2}"), PemError::OTHER_THAN_LISTS),
             (after_list(KEY), PemError::OTHER_THAN_LISTS),

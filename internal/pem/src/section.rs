@@ -1,136 +1,66 @@
-//! Splits PEM text into sections, from `-----BEGIN LABEL-----` to `-----END LABEL-----`.
+//! The sections of PEM text, from `-----BEGIN LABEL-----` to `-----END LABEL-----`.
 
-use rustls_pki_types::pem::{PemObject, SectionKind};
+use rustls_pki_types::pem::{self, PemObject, SectionKind};
 
 use crate::error::PemError;
 
 /// The mark that some editors write at the beginning of a UTF-8 file.
-pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-const BEGIN: &[u8] = b"-----BEGIN ";
-const END: &[u8] = b"-----END ";
-const DASHES: &[u8] = b"-----";
-/// The labels of private keys that TLS supports.
-const PRIVATE_KEYS: [&[u8]; 3] = [b"PRIVATE KEY", b"RSA PRIVATE KEY", b"EC PRIVATE KEY"];
+pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
+const DASHES: &str = "-----";
 
-const REQUEST: &[u8] = b"CERTIFICATE REQUEST";
-/// The label that keytool and certreq write instead (RFC 7468 §7).
-const NEW_REQUEST: &[u8] = b"NEW CERTIFICATE REQUEST";
+/// The kind of a section, and its content in DER.
+pub(crate) type Section = (SectionKind, Vec<u8>);
 
-/// One section of the text.
-pub(crate) struct Section<'a> {
-    label: &'a [u8],
-    /// `None`: the end line is missing.
-    body: Option<&'a [u8]>,
-}
-
-/// All sections. A section begins at the start of a line or directly after another section, because
-/// files are often joined without a line break.
-pub(crate) fn all(text: &[u8]) -> Vec<Section<'_>> {
-    let mut found = Vec::new();
-    let mut rest = text;
-    while let Some((before, section)) = cut(rest, BEGIN) {
-        rest = section;
-        if !ends_with_blank_line(before) {
-            continue;
-        }
-        let Some((label, content)) = cut(section, DASHES) else {
-            break;
-        };
-        let ended = cut(content, &[END, label, DASHES].concat())
-            .filter(|(body, _)| cut(body, BEGIN).is_none());
-        let body = ended.map(|(body, after)| {
-            rest = after;
-            body
-        });
-        let label = if label == NEW_REQUEST { REQUEST } else { label };
-        found.push(Section { label, body });
-    }
-    found
-}
-
-/// The text before and after the first `mark`.
-pub(crate) fn cut<'a>(text: &'a [u8], mark: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let at = text.windows(mark.len()).position(|part| part == mark)?;
-    let (before, found) = text.split_at(at);
-    Some((before, found.get(mark.len()..)?))
-}
-
-fn ends_with_blank_line(text: &[u8]) -> bool {
-    let line = text.rsplit(|byte| matches!(byte, b'\n' | b'\r')).next();
-    line.unwrap_or_default().iter().all(is_blank)
-}
-
-fn is_blank(byte: &u8) -> bool {
-    byte.is_ascii_whitespace() || BYTE_ORDER_MARK.contains(byte)
-}
-
-impl Section<'_> {
-    pub(crate) fn is_certificate(&self) -> bool {
-        self.label == b"CERTIFICATE"
-    }
-
-    pub(crate) fn is_revocation_list(&self) -> bool {
-        self.label == b"X509 CRL"
-    }
-
-    pub(crate) fn is_request(&self) -> bool {
-        self.label == REQUEST
-    }
-
-    /// Whether it is a private key that TLS supports.
-    pub(crate) fn is_private_key(&self) -> bool {
-        PRIVATE_KEYS.contains(&self.label)
-    }
-
-    pub(crate) fn is_encrypted_key(&self) -> bool {
-        self.label == b"ENCRYPTED PRIVATE KEY"
-    }
-
-    /// Whether it is a private key of any kind.
-    pub(crate) fn is_private(&self) -> bool {
-        self.label.ends_with(b"PRIVATE KEY")
-    }
-
-    /// The decoded content.
-    pub(crate) fn read<T: PemObject>(&self) -> Result<T, PemError> {
-        let body = self.body.ok_or(PemError::TRUNCATED)?;
-        if body.contains(&b'\\') {
-            return Err(PemError::ESCAPED);
-        }
-        if cut(body, b"ENCRYPTED").is_some() {
-            return Err(PemError::ENCRYPTED);
-        }
-        let body: Vec<u8> = body
-            .iter()
-            .copied()
-            .filter(|byte| !is_blank(byte))
-            .collect();
-        let label = self.label;
-        let plain: [&[u8]; 9] = [
-            BEGIN, label, DASHES, b"\n", &body, b"\n", END, label, DASHES,
-        ];
-        let decoded = <(SectionKind, Vec<u8>)>::from_pem_slice(&plain.concat());
-        let (kind, der) = decoded.map_err(|_| PemError::DAMAGED)?;
-        match length(&der) {
-            Some(length) if length <= der.len() => {}
-            Some(_) => return Err(PemError::TRUNCATED),
-            None => return Err(PemError::DAMAGED),
-        }
-        T::from_pem(kind, der).ok_or(PemError::DAMAGED)
-    }
-}
-
-/// The total length that a DER sequence declares; `None` if it is not a sequence.
-fn length(der: &[u8]) -> Option<usize> {
-    let number = |bytes: &[u8]| {
-        let digits = bytes.iter().map(|byte| usize::from(*byte));
-        digits.fold(0, |sum, digit| sum * 256 + digit)
+/// All sections of the kinds that TLS knows. The errors of the library quote lines of the text, so
+/// only their kind is kept.
+pub(crate) fn all(text: &str) -> Result<Vec<Section>, PemError> {
+    let read = |section: Result<Section, _>| match section {
+        Ok(section) => check_length(&section.1).map(|()| section),
+        Err(_) if text.contains("-----\\") => Err(PemError::ESCAPED),
+        Err(_) if text.contains(",ENCRYPTED") => Err(PemError::ENCRYPTED),
+        Err(pem::Error::MissingSectionEnd { .. }) => Err(PemError::TRUNCATED),
+        Err(_) => Err(PemError::DAMAGED),
     };
-    match der {
-        [0x30, short @ 0..=0x7f, ..] => Some(2 + usize::from(*short)),
-        [0x30, 0x81, long, ..] => Some(3 + number(&[*long])),
-        [0x30, 0x82, a, b, ..] => Some(4 + number(&[*a, *b])),
-        [0x30, 0x83, a, b, c, ..] => Some(5 + number(&[*a, *b, *c])),
-        _ => None,
+    Section::pem_slice_iter(one_marker_per_line(text).as_bytes())
+        .map(read)
+        .collect()
+}
+
+/// The library skips a section whose first line does not begin with its marker, without an error.
+/// A bundle would lose a CA after a byte-order mark, or where files were joined without a newline.
+fn one_marker_per_line(text: &str) -> String {
+    let mut lines = String::with_capacity(text.len());
+    for line in text.replace(BYTE_ORDER_MARK, "").split(['\n', '\r']) {
+        // Other text before a marker makes a comment of it.
+        let parts = if line.trim_start().starts_with(DASHES) {
+            usize::MAX
+        } else {
+            1
+        };
+        for part in line.splitn(parts, DASHES) {
+            let is_marker = parts > 1 && (part.starts_with("BEGIN ") || part.starts_with("END "));
+            let dashes = if is_marker { DASHES } else { "" };
+            lines.extend([dashes, part, dashes, "\n"]);
+        }
     }
+    lines
+}
+
+/// Base64 without some of its lines is still valid, but DER declares its length.
+fn check_length(der: &[u8]) -> Result<(), PemError> {
+    let (length, content) = match der {
+        [0x30, short @ 0..=0x7f, content @ ..] => (u32::from(*short), content),
+        [0x30, 0x81, a, content @ ..] => (u32::from(*a), content),
+        [0x30, 0x82, a, b, content @ ..] => (u32::from_be_bytes([0, 0, *a, *b]), content),
+        [0x30, 0x83, a, b, c, content @ ..] => (u32::from_be_bytes([0, *a, *b, *c]), content),
+        _ => return Err(PemError::DAMAGED),
+    };
+    let is_whole = u32::try_from(content.len()) == Ok(length);
+    is_whole.then_some(()).ok_or(PemError::TRUNCATED)
+}
+
+/// The contents of the sections that have this type.
+pub(crate) fn of_type<T: PemObject>(sections: &[Section]) -> impl Iterator<Item = T> {
+    let copies = sections.iter().cloned();
+    copies.filter_map(|(kind, der)| T::from_pem(kind, der))
 }

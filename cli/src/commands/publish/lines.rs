@@ -89,7 +89,7 @@ impl Lines {
     const fn new(source: LineSource) -> Self {
         Self {
             source,
-            encoding: Encoding::Bytes,
+            encoding: Encoding::of(&[]),
             position: 0,
             line_bytes_max: LINE_BYTES_MAX,
             is_cut: false,
@@ -146,10 +146,10 @@ impl Lines {
     async fn read_line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         while line.len() < self.line_bytes_max {
-            let most = match self.encoding {
-                // The second byte of what may end the line.
-                Encoding::Utf16Little if !line.len().is_multiple_of(2) => 1,
-                _ => self.line_bytes_max - line.len(),
+            let most = if self.encoding.needs_one_byte(&line) {
+                1
+            } else {
+                self.line_bytes_max - line.len()
             };
             let count = self.source.read(most, &mut line).await?;
             if self.position == 0 {

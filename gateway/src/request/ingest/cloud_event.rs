@@ -1,6 +1,7 @@
 //! The message id of a CloudEvent, which is the same in all modes of the HTTP binding.
 
 use axum::http::HeaderMap;
+use percent_encoding::percent_decode;
 use quorate::MessageId;
 use serde::Deserialize;
 
@@ -48,7 +49,8 @@ pub(super) fn id_in_headers(headers: &HeaderMap) -> Result<Option<MessageId>, St
         let value = headers
             .get(name)
             .ok_or_else(|| format!("a CloudEvent needs the header {name}"))?;
-        String::from_utf8(percent_decoded(&unquoted(value.as_bytes())))
+        // A `%` without two digits stays, which suits senders that encode nothing.
+        String::from_utf8(percent_decode(&unquoted(value.as_bytes())).collect())
             .map_err(|_| format!("the header {name} must be percent-encoded UTF-8"))
     };
     let identity = EventIdentity {
@@ -69,22 +71,4 @@ pub(super) fn unquoted(value: &[u8]) -> Vec<u8> {
         !is_escape
     });
     content.collect()
-}
-
-/// A `%` without two digits stays, because older SDKs encode nothing.
-fn percent_decoded(mut rest: &[u8]) -> Vec<u8> {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let mut decoded = Vec::with_capacity(rest.len());
-    while let [first, after_first @ ..] = rest {
-        if let [b'%', high, low, after_digits @ ..] = rest
-            && let Some((high, low)) = digit(high).zip(digit(low))
-        {
-            decoded.push(16 * high + low);
-            rest = after_digits;
-        } else {
-            decoded.push(*first);
-            rest = after_first;
-        }
-    }
-    decoded
 }

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::problem::Problem;
+use crate::request::body::not_utf_8;
 use crate::request::json::BYTE_ORDER_MARK;
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -28,8 +29,9 @@ pub(super) struct BodyValues {
 impl BodyValues {
     pub(super) fn new(split: BodySplit, body: Bytes) -> Result<Self, Problem> {
         let rest = match (split, &*body) {
+            // Lines may have any bytes, but after this mark a newline has two.
             (BodySplit::Lines | BodySplit::Array, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
-                return Err(Problem::invalid("the body is UTF-16: send it as UTF-8"));
+                return Err(not_utf_8(0));
             }
             (BodySplit::Lines | BodySplit::Array, [0x1f, 0x8b, ..]) => {
                 return Err(Problem::invalid(
