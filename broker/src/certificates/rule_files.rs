@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use quorate_net::platform::is_lack_of_descriptors;
 use quorate_storage::Storage;
 
 use crate::alarms::{AlarmKind, OwnState};
 use crate::certificates::files::read_on;
 use crate::config::FileChange;
-use crate::transport::BrokerTls;
+use crate::transport::{BrokerTls, TlsConfigError};
 
 /// Reports the hash of the rules at once. The returned task never ends.
 pub(crate) fn watch_rules(
@@ -49,7 +48,11 @@ fn poll(tls: &BrokerTls, own_state: &OwnState, last: &FileChange) -> FileChange 
         return FileChange::None;
     };
     match last {
-        FileChange::Incomplete if !is_lack_of_descriptors(&error.to_string()) => {
+        // The alarm `open_files` reports this.
+        FileChange::Incomplete if matches!(error, TlsConfigError::NoDescriptors { .. }) => {
+            FileChange::Incomplete
+        }
+        FileChange::Incomplete => {
             tracing::error!(%error, "cannot use the changed ca_file of an identity rule; keeping the loaded CAs");
             let text =
                 "the changed ca_file of an [[identity]] rule cannot be used: see this broker's log";

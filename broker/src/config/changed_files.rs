@@ -88,9 +88,9 @@ impl<T: PartialEq> ChangedFiles<T> {
     }
 
     /// Like [`ChangedFiles::check`], for files of any kind.
-    pub fn check_content<R: ToString, E: ToString>(
+    pub fn check_content<E: ToString>(
         &mut self,
-        files: Result<T, R>,
+        files: Result<T, FileError>,
         replace: impl FnOnce(&T) -> Result<(), E>,
     ) -> FileChange {
         let (content, reason) = match files {
@@ -109,12 +109,10 @@ impl<T: PartialEq> ChangedFiles<T> {
                 }
                 Err(error) => (Some(content), error.to_string()),
             },
+            // The alarm `open_files` reports this.
+            Err(error) if is_lack_of_descriptors(&error) => return FileChange::Incomplete,
             Err(error) => (None, error.to_string()),
         };
-        // The alarm `open_files` reports this.
-        if is_lack_of_descriptors(&reason) {
-            return FileChange::Incomplete;
-        }
         match &mut self.refused {
             Some(known) if known.content == content => {
                 self.reported = true;

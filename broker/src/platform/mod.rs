@@ -42,7 +42,7 @@ fn memory_by_sysctl() -> Option<u64> {
 
 /// Whether this process can open no further file.
 pub(crate) fn lacks_descriptors() -> bool {
-    fs::File::open("/dev/null").is_err_and(|error| is_lack_of_descriptors(&error.to_string()))
+    fs::File::open("/dev/null").is_err_and(|error| is_lack_of_descriptors(&error))
 }
 
 /// A file of `/proc`, if this system has it.

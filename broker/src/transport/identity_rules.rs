@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::platform::is_lack_of_descriptors;
 use quorate_net::{Purpose, RevocationLists};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
@@ -15,10 +16,14 @@ use crate::clock::Clock;
 use crate::config::{IdentityRule, read_cas};
 use crate::transport::chain_problem::ChainProblem;
 use crate::transport::handshake_error::HandshakeError;
+use crate::transport::tls::TlsConfigError;
 use crate::transport::trusted_cas::TrustedCas;
 
 /// The rules in use. Clones share them.
 pub(crate) type CurrentRules = watch::Sender<Arc<IdentityRules>>;
+
+/// Why the CAs of a rule cannot be read or used.
+type LoadError = Box<dyn std::error::Error>;
 
 /// What the chains of rules are verified with.
 pub(crate) struct RuleLoader<'a> {
@@ -32,18 +37,25 @@ impl RuleLoader<'_> {
         &self,
         cluster: TrustDomain,
         rules: &[IdentityRule],
-    ) -> Result<IdentityRules, String> {
+    ) -> Result<IdentityRules, TlsConfigError> {
         let load = |rule: &IdentityRule| {
             let file = rule.ca_file.as_deref();
             let authority = file.map(|path| self.authority("ca_file", path)).transpose();
-            let refused = |cause| format!("[[identity]] ({}): {cause}", rule.source);
+            let refused = |cause: LoadError| {
+                let reason = format!("[[identity]] ({}): {cause}", rule.source);
+                if is_lack_of_descriptors(&*cause) {
+                    TlsConfigError::NoDescriptors { reason }
+                } else {
+                    TlsConfigError::IdentityRules { reason }
+                }
+            };
             Ok(LoadedRule {
                 authority: authority.map_err(refused)?,
                 constrained: constrained_cas(rule).map_err(refused)?,
                 rule: rule.clone(),
             })
         };
-        let loaded: Result<_, String> = rules.iter().map(load).collect();
+        let loaded: Result<_, TlsConfigError> = rules.iter().map(load).collect();
         Ok(IdentityRules::new(cluster, loaded?))
     }
 
@@ -56,13 +68,21 @@ impl RuleLoader<'_> {
     ) -> Result<(), String> {
         let chain = quorate_pem::certificates(pem).map_err(|error| error.to_string())?;
         let chain: Vec<&[u8]> = chain.iter().map(|der| &**der).collect();
-        self.authority(key, path)?.verify(&chain)
+        let authority = self
+            .authority(key, path)
+            .map_err(|error| error.to_string())?;
+        authority.verify(&chain)
     }
 
-    fn authority(&self, key: &'static str, path: &Path) -> Result<Box<dyn RuleAuthority>, String> {
-        let pem = read_cas(key, path).map_err(|error| error.to_string())?;
+    fn authority(
+        &self,
+        key: &'static str,
+        path: &Path,
+    ) -> Result<Box<dyn RuleAuthority>, LoadError> {
+        let pem = read_cas(key, path)?;
         let path = path.display();
-        let unusable = |cause: String| format!("`{key}` {path} holds no usable CA: {cause}");
+        let unusable =
+            |cause: String| LoadError::from(format!("`{key}` {path} holds no usable CA: {cause}"));
         let certificates = quorate_pem::authorities(&pem);
         let mut certificates = certificates.map_err(|error| unusable(error.explained(&path)))?;
         certificates.sort_by(|left, right| left.as_ref().cmp(right.as_ref()));
@@ -89,12 +109,12 @@ impl RuleLoader<'_> {
 }
 
 /// The CAs with name constraints at which the chain of a certificate for this rule can end.
-fn constrained_cas(rule: &IdentityRule) -> Result<Vec<Vec<u8>>, String> {
+fn constrained_cas(rule: &IdentityRule) -> Result<Vec<Vec<u8>>, LoadError> {
     let own = rule.ca_file.iter().map(|path| ("ca_file", path));
     let trusted = rule.trusted_files.iter().map(|(key, path)| (*key, path));
     let mut found = Vec::new();
     for (key, path) in trusted.chain(own) {
-        let pem = read_cas(key, path).map_err(|error| error.to_string())?;
+        let pem = read_cas(key, path)?;
         let unusable =
             |error: quorate_pem::PemError| format!("`{key}`: {}", error.explained(path.display()));
         let certificates = quorate_pem::certificates(&pem).map_err(unusable)?;

@@ -98,6 +98,12 @@ pub enum TlsConfigError {
         /// The host at which clients reach the broker.
         host: String,
     },
+    /// The file of an `[[identity]]` rule cannot be opened, because too many others are.
+    #[error("{reason}")]
+    NoDescriptors {
+        /// The rule and the file.
+        reason: String,
+    },
     /// The `[[identity]]` rules cannot be used, or do not accept this broker's certificate.
     #[error("{reason}")]
     IdentityRules {
@@ -156,8 +162,7 @@ impl Crypto {
         rules: &[IdentityRule],
         clock: &Arc<dyn Clock>,
     ) -> Result<IdentityRules, TlsConfigError> {
-        let loaded = self.rule_loader(clock).load(cluster, rules);
-        loaded.map_err(|reason| TlsConfigError::IdentityRules { reason })
+        self.rule_loader(clock).load(cluster, rules)
     }
 
     pub(crate) fn rule_loader<'a>(&self, clock: &'a Arc<dyn Clock>) -> RuleLoader<'a> {

@@ -182,16 +182,18 @@ impl JwtVerifier {
                     loaded = version;
                     refusal = None;
                 }
-                Err(error) if refusal.as_ref() == Some(&error) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "cannot reload the keys for JWTs; keeping the loaded keys");
-                    refusal = Some(error);
+                    let reason = Some(error.to_string());
+                    if refusal != reason {
+                        tracing::warn!(%error, "cannot reload the keys for JWTs; keeping the loaded keys");
+                    }
+                    refusal = reason;
+                    if is_lack_of_descriptors(&error) {
+                        continue;
+                    }
                 }
             }
-            let reason = refusal.as_ref().map(ToString::to_string);
-            if !reason.as_deref().is_some_and(is_lack_of_descriptors) {
-                refused(reason.is_some());
-            }
+            refused(refusal.is_some());
         }
     }
 }

@@ -24,11 +24,12 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 const COORDINATE_BYTES: usize = 32;
 
 /// Why a key file cannot be used.
-#[derive(Debug, Error, PartialEq, Eq)]
+#[derive(Debug, Error)]
 #[error("cannot use `gateway.jwt.keys_file` {}: {reason}", path.display())]
 pub struct JwtKeysError {
     path: PathBuf,
-    reason: String,
+    #[source]
+    reason: Box<dyn std::error::Error + Send + Sync>,
 }
 
 /// A key that verifies signatures.
@@ -52,8 +53,8 @@ pub(super) struct KeySet {
 
 /// Reads a key file.
 pub(super) fn load(path: &Path) -> Result<KeySet, JwtKeysError> {
-    let text = read_public(path).map_err(|error| error.to_string());
-    text.and_then(|text| parse(&text)).map_err(|reason| {
+    let text = read_public(path).map_err(Box::from);
+    text.and_then(|text| Ok(parse(&text)?)).map_err(|reason| {
         let path = path.to_owned();
         JwtKeysError { path, reason }
     })

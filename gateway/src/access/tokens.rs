@@ -61,7 +61,7 @@ struct LoadedTokens {
     /// The version at the last search for an unknown token, even if it was unusable.
     searched: Option<FileVersion>,
     /// Why the changed file cannot be used.
-    refusal: Option<String>,
+    refusal: Option<TokensError>,
 }
 
 impl Tokens {
@@ -124,11 +124,8 @@ impl Tokens {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut loaded = self.loaded.lock();
             self.refresh(&mut loaded, path, host);
-            if !loaded
-                .refusal
-                .as_deref()
-                .is_some_and(is_lack_of_descriptors)
-            {
+            let refusal = loaded.refusal.as_ref();
+            if !refusal.is_some_and(|error| is_lack_of_descriptors(error)) {
                 refused.send_replace(loaded.refusal.is_some());
             }
         }
@@ -156,11 +153,10 @@ impl LoadedTokens {
                     let listed: BTreeSet<_> = text.lines().filter_map(hash_in_line).collect();
                     self.callers.retain(|hash, _| listed.contains(hash));
                 }
-                let refusal = Some(error.to_string());
-                if self.refusal != refusal {
+                if self.refusal.as_ref().map(ToString::to_string) != Some(error.to_string()) {
                     tracing::warn!(%error, "cannot reload the token file; added tokens are not accepted");
                 }
-                self.refusal = refusal;
+                self.refusal = Some(error);
             }
         }
     }

@@ -30,17 +30,17 @@ pub(crate) fn is_too_large(error: &io::Error) -> bool {
     error.raw_os_error() == Some(code)
 }
 
-/// Whether an error's text has `EMFILE` or `ENFILE` as its cause. Such an error says nothing about
-/// the file that was to be read.
+/// Whether an error has `EMFILE` or `ENFILE` as its cause. Such an error says nothing about the file
+/// that was to be read.
 #[cfg(unix)]
 #[must_use]
-pub fn is_lack_of_descriptors(error: &str) -> bool {
+pub fn is_lack_of_descriptors(error: &(dyn std::error::Error + 'static)) -> bool {
     use rustix::io::Errno;
 
-    let causes = [Errno::MFILE, Errno::NFILE].map(io::Error::from);
+    let causes = std::iter::successors(Some(error), |error| error.source());
     causes
-        .iter()
-        .any(|cause| error.contains(&cause.to_string()))
+        .filter_map(|cause| Errno::from_io_error(cause.downcast_ref()?))
+        .any(|errno| [Errno::MFILE, Errno::NFILE].contains(&errno))
 }
 
 /// Halves `wanted` until `set` accepts it, and returns that value. Fails with the last refusal if
