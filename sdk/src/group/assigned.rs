@@ -14,7 +14,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::internal::RetryBudget;
 use quorate_protocol::{
     Announce, Assign, AssignDetails, Backoffs, BrokerId, Compaction, ErrorCode, GroupOrder,
     GroupSettings, Inherited, MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects,
@@ -33,7 +32,6 @@ use crate::event::Event;
 use crate::event::inherited::InheritedSetting;
 use crate::group::assigned::dead_letter::DeadLetter;
 use crate::group::owned::{OwnedPartition, PartitionKey, PartitionSource};
-use crate::group::partitioned::notice_queue::NoticeQueue;
 use crate::group::progress::RetryRules;
 use crate::group::state::{AssignedState, Ending};
 
@@ -79,8 +77,7 @@ impl Assigned {
         let state = AssignedState {
             group: name.clone(),
             log_relay: handle.core.executor.log_relay(),
-            retry_budget: RetryBudget::new(handle.core.clock.monotonic()),
-            ..AssignedState::new(topics)
+            ..AssignedState::new(topics, handle.core.clock.monotonic())
         };
         Arc::new(Self {
             prefetch: Prefetch::new(bytes),
@@ -106,12 +103,13 @@ impl Assigned {
         self.settings.lock().clone_from(settings);
         let mut state = self.state.lock();
         state.breaker.saves_attempts = settings.retry_attempts_max > 0;
-        state.rules = RetryRules {
+        let rules = RetryRules {
             attempts_max: settings.retry_attempts_max,
             backoff: Duration::from_millis(settings.retry_backoff_ms),
             order: settings.order,
             has_dead_letter: !settings.dead_letter.is_empty(),
         };
+        state.set_rules(rules, self.core.clock.monotonic());
         if std::mem::replace(&mut state.has_priority, settings.priority) == settings.priority {
             return;
         }
@@ -161,7 +159,7 @@ impl Assigned {
             for key in keys {
                 state.remove(key);
             }
-            state.notices.iter_mut().for_each(NoticeQueue::wake);
+            state.wake_notices();
         }
         drop(state);
         self.signals.wake();
@@ -308,23 +306,21 @@ impl Assigned {
 
         state.add_suspects(key, suspects, now);
         let AssignedState {
-            partitions,
-            notices,
-            last_receipt,
-            ..
+            partitions, order, ..
         } = &mut *state;
+        let last_receipt = order.queue().and_then(|queue| queue.last_receipt);
         if let Some(owned) = partitions.get_mut(&key) {
             details
                 .iter()
                 .for_each(|details| owned.progress.add_details(details));
             owned.progress.add_backoffs(backoffs, now);
-            if let Some((receipts, last)) = owned.progress.receipts().zip(*last_receipt) {
+            if let Some((receipts, last)) = owned.progress.receipts().zip(last_receipt) {
                 receipts.repeat(last);
             }
             if self.options.commit == Commit::Manual {
                 owned.progress.staged.get_or_insert_with(RangeSet::default);
             }
-            if let Some(notices) = notices {
+            if let Some(notices) = order.notices() {
                 notices.update(key, owned, now);
             }
         }
@@ -505,7 +501,7 @@ impl Assigned {
             .iter_mut()
             .filter(|(_, owned)| owned.broker == broker)
         {
-            if let Some(notices) = state.notices.as_mut().filter(|_| !release) {
+            if let Some(notices) = state.order.notices().filter(|_| !release) {
                 notices.update(*key, owned, now);
             }
             let release = release || owned.is_to_release(now);
@@ -595,7 +591,7 @@ impl Assigned {
         for owned in state.partitions.values_mut() {
             owned.progress.abandon_delivered();
         }
-        state.notices.iter_mut().for_each(NoticeQueue::wake);
+        state.wake_notices();
         drop(state);
         self.signals.wake();
     }

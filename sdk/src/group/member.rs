@@ -412,8 +412,7 @@ impl MemberStream {
             .assigned
             .is_work_queue()
             .then(|| self.assigned.demand(self.broker));
-        if demand.is_some() {
-            let (state, changes_at) = self.assigned.member_state();
+        if let Some((state, changes_at)) = self.assigned.member_state() {
             schedule.flush_at = changes_at;
             if std::mem::replace(&mut schedule.state, state) != state {
                 stream.sender.send(&state).await?;

@@ -18,6 +18,7 @@ mod join_progress;
 mod lost_answers;
 mod member;
 mod name;
+mod order;
 mod owned;
 mod partitioned;
 mod priority;

@@ -1,7 +1,7 @@
 //! One partition that a member owns, with its records, and the session with the broker that
 //! assigned it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,9 @@ use crate::group::queue::transfer_rate::TransferRate;
 use crate::record::Record;
 
 pub(super) type PartitionKey = (TopicId, PartitionId);
+
+/// The sessions of a member.
+pub(super) type Sessions = BTreeMap<BrokerId, BrokerSession>;
 
 /// A record that is delivered to the application.
 #[derive(Debug, Clone)]

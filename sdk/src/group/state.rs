@@ -8,18 +8,16 @@
 //! | suspended: its stream or its leader is gone | fixed in `suspended_until` | confirmed, if a leader assigns the same generation; or lost |
 //! | lost: not in `partitions` | | assigned again, with a new `period` |
 //!
-//! Invariants; [`AssignedState::check`] verifies the last three at each heartbeat:
+//! Invariants; [`AssignedState::check`] verifies the last two at each heartbeat:
 //! * No record is delivered after that time, because another member may have the partition then.
 //! * An answer counts only in the `period` in which its record was delivered.
 //! * The broker of each partition has a session. Sessions are never removed.
 //! * A member that has failed has no partitions.
-//! * A batch asks for records only while the application has an [`Interest`] in them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::RetryBudget;
 use quorate_protocol::{
     Assign, BrokerId, ErrorCode, GroupOrder, LentRecord, Offset, Suspects, Term, TopicPatterns,
 };
@@ -29,16 +27,15 @@ use crate::error::{Error, Result};
 use crate::group::circuit_breaker::{CircuitBreaker, FAILURES_MAX};
 use crate::group::crash_guard::{CrashGuard, GuardedRecord};
 use crate::group::lost_answers::LostAnswers;
+use crate::group::order::Order;
 use crate::group::owned::{
-    BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Taking,
+    Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Sessions, Taking,
     Wanted, lost,
 };
 use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
-use crate::group::queue::fetch_round::BatchFetch;
-use crate::group::queue::occupation::Occupation;
-use crate::group::queue::rate::RateMeter;
+use crate::group::queue::state::QueueState;
 use crate::group::warning_limit::WarningLimit;
 use crate::runtime::log_relay::LogRelay;
 
@@ -48,53 +45,25 @@ pub(super) struct AssignedState {
     /// The name of the group, for warnings.
     pub(super) group: String,
     pub(super) partitions: BTreeMap<PartitionKey, OwnedPartition>,
-    pub(super) brokers: BTreeMap<BrokerId, BrokerSession>,
+    pub(super) brokers: Sessions,
     pub(super) rules: RetryRules,
+    /// Follows `rules.order`.
+    pub(super) order: Order,
     /// Whether the group has `group.priority`.
     pub(super) has_priority: bool,
     pub(super) priority: TopicPriority,
-    /// How fast the application handles records.
-    pub(super) rate: RateMeter,
-    /// How fast it takes records while many are in flight.
-    pub(super) collecting: RateMeter,
-    pub(super) batch: BatchFetch,
-    pub(super) interest: Interest,
-    /// Since when records have been ready for an application that has not polled again.
-    pub(super) offered: Option<Duration>,
-    /// Whether the application last waited for a record that has not failed.
-    pub(super) wants_untried: bool,
-    pub(super) occupation: Occupation,
-    /// In a work queue: whether a retry was leased since the partitions were last searched for one.
-    pub(super) may_have_retry: bool,
-    /// In a work queue: until when the answers of all brokers were last awaited for one record.
-    pub(super) answers_awaited_until: Duration,
-    /// In partition order: the time for retries.
-    pub(super) retry_budget: RetryBudget,
-    /// When the application has last answered a record.
-    pub(super) answered_at: Duration,
-    /// In partition order: when the partitions are next searched for a due retry.
-    pub(super) retry_search_at: Duration,
     /// Whether each record passes [`Group::store_leases`](crate::Group::store_leases).
     pub(super) stores_leases: bool,
     pub(super) guard: CrashGuard,
-    /// None unless the application reads notices.
-    pub(super) notices: Option<NoticeQueue>,
     /// Whether the application has crashed.
     pub(super) is_aborted: bool,
     pub(super) breaker: CircuitBreaker,
-    /// In partition order: when a handle timeout expired, unless the application has asked for a
-    /// record since.
-    pub(super) overdue_since: Option<Duration>,
     /// Records that were delivered and not yet answered.
     pub(super) in_flight: usize,
     /// A limit of `in_flight` that the application has set, besides `group.in_flight_max`.
     pub(super) in_flight_limit: usize,
-    /// The number in the last receipt. `None` until a broker has allowed numbers.
-    pub(super) last_receipt: Option<u64>,
     /// The partition whose turn it is, and how many records it has had.
     pub(super) turn: Option<(PartitionKey, u32)>,
-    /// In a work queue: when that turn ends at the latest.
-    pub(super) turn_ends: Duration,
     /// The number of the last request to any broker.
     pub(super) last_request: u64,
     /// Counts new assignments of partitions.
@@ -124,17 +93,6 @@ pub(super) struct MemberWarnings {
     pub(super) next_held_at: Duration,
 }
 
-/// Whether the application waits for a record of a work queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Interest {
-    /// It has not asked, or has got what it asked for.
-    None,
-    /// It has asked, and got nothing yet.
-    Waiting,
-    /// It has asked, but does not poll now. It gets only records that no other member wants.
-    Idle,
-}
-
 /// Whether the member has stopped.
 #[derive(Debug)]
 pub(super) enum Ending {
@@ -148,7 +106,7 @@ pub(super) enum Ending {
 }
 
 impl AssignedState {
-    pub(super) fn new(topics: TopicPatterns) -> Self {
+    pub(super) fn new(topics: TopicPatterns, now: Duration) -> Self {
         Self {
             group: String::new(),
             log_relay: LogRelay::default(),
@@ -160,31 +118,16 @@ impl AssignedState {
                 order: GroupOrder::Partition,
                 has_dead_letter: false,
             },
+            order: Order::new(GroupOrder::Partition, now),
             has_priority: false,
             priority: TopicPriority::new(topics),
-            rate: RateMeter::default(),
-            collecting: RateMeter::default(),
-            batch: BatchFetch::default(),
-            interest: Interest::None,
-            offered: None,
-            wants_untried: false,
-            occupation: Occupation::default(),
-            may_have_retry: false,
-            answers_awaited_until: Duration::ZERO,
-            retry_budget: RetryBudget::default(),
-            answered_at: Duration::ZERO,
-            retry_search_at: Duration::ZERO,
             stores_leases: false,
             guard: CrashGuard::default(),
-            notices: None,
             is_aborted: false,
             breaker: CircuitBreaker::default(),
-            overdue_since: None,
             in_flight: 0,
             in_flight_limit: usize::MAX,
-            last_receipt: None,
             turn: None,
-            turn_ends: Duration::ZERO,
             last_request: 0,
             periods: 0,
             ending: Ending::No,
@@ -195,9 +138,22 @@ impl AssignedState {
         }
     }
 
-    /// Whether the application has asked for a record of a work queue, and has not got one.
-    pub(super) fn wants_record(&self) -> bool {
-        self.interest != Interest::None
+    pub(super) fn is_work_queue(&self) -> bool {
+        self.order.queue().is_some()
+    }
+
+    /// Takes the rules from the settings of the group.
+    pub(super) fn set_rules(&mut self, rules: RetryRules, now: Duration) {
+        if self.is_work_queue() != (rules.order != GroupOrder::Partition) {
+            self.wake_notices();
+            self.order = Order::new(rules.order, now);
+        }
+        self.rules = rules;
+    }
+
+    /// Lets a task that waits for notices look at the state again.
+    pub(super) fn wake_notices(&mut self) {
+        self.order.notices().into_iter().for_each(NoticeQueue::wake);
     }
 
     pub(super) fn check(&self) -> Result<()> {
@@ -208,7 +164,7 @@ impl AssignedState {
         if matches!(self.ending, Ending::Failed(_)) && !self.partitions.is_empty() {
             return Err(Error::defect("a member that has failed has no partitions"));
         }
-        self.check_interest()
+        self.order.queue().map_or(Ok(()), QueueState::check)
     }
 
     /// Rejects an assignment from a stale leader. The member would get records that the newer
@@ -441,8 +397,8 @@ impl AssignedState {
         offset: Option<Offset>,
         has_failed: bool,
     ) {
-        if !self.wants_record() {
-            self.occupation.note_full();
+        if let Order::Queue(queue) = &mut self.order {
+            queue.note_finished();
         }
         if !self.guard.is_passive() {
             self.guard.finished(now, partition, offset, has_failed);
@@ -522,7 +478,7 @@ impl AssignedState {
         self.in_flight = self.in_flight.saturating_sub(owned.progress.delivered());
         self.guard.forget(key);
         // An application that was never told of the partition is not told of its loss.
-        if let Some(notices) = self.notices.as_mut().filter(|_| owned.is_noticed) {
+        if let Some(notices) = self.order.notices().filter(|_| owned.is_noticed) {
             notices.push(key, &owned.topic, PartitionChange::Lost);
         }
         let place = format!("{}/{}", owned.topic, key.1);

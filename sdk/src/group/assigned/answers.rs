@@ -96,11 +96,7 @@ impl Assigned {
             };
             state.charge_retry(now, attempt, now.saturating_sub(since));
         }
-        if !failed {
-            state.retry_budget.note_success();
-        }
-        state.answered_at = now;
-        state.rate.add(now);
+        state.order.note_answers(now, 1, !failed);
         state.lost.is_recent &= failed;
         let full = state.in_flight >= self.options.in_flight_max();
         state.in_flight = state.in_flight.saturating_sub(1);
@@ -136,7 +132,6 @@ impl Assigned {
             state.charge_retry(now, attempt, now.saturating_sub(since));
         }
 
-        state.answered_at = now;
         let done = state
             .partitions
             .iter_mut()
@@ -146,10 +141,9 @@ impl Assigned {
             .collect::<Vec<_>>()
         {
             state.in_flight = state.in_flight.saturating_sub(records);
-            state.rate.add_many(now, records);
+            state.order.note_answers(now, records, true);
             state.lost.is_recent = false;
             state.breaker.succeeded();
-            state.retry_budget.note_success();
             state.finished(now, key, None, false);
             state.add_work(broker);
         }

@@ -10,6 +10,7 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::internal::RepeatedAttempt;
 
 use crate::group::assigned::Assigned;
+use crate::group::order::Order;
 use crate::group::owned::{self, BrokerSession};
 use crate::group::progress::Answer;
 use crate::group::state::AssignedState;
@@ -23,10 +24,19 @@ const ASKING_TIME: Duration = Duration::from_millis(250);
 impl AssignedState {
     /// The application asks for a record, and has room for it.
     pub(super) fn note_asking(&mut self) {
-        if self.overdue_since.take().is_some() {
+        if let Order::Partitioned(partitioned) = &mut self.order
+            && partitioned.overdue_since.take().is_some()
+        {
             self.brokers
                 .values_mut()
                 .for_each(BrokerSession::add_urgent_work);
+        }
+    }
+
+    fn overdue_since(&self) -> Option<Duration> {
+        match &self.order {
+            Order::Partitioned(partitioned) => partitioned.overdue_since,
+            Order::Queue(_) => None,
         }
     }
 }
@@ -65,13 +75,15 @@ impl Assigned {
                 };
                 state.charge_retry(now, attempt, timeout);
             }
-            state.answered_at = now;
+            if let Order::Partitioned(partitioned) = &mut state.order {
+                partitioned.answered_at = now;
+                partitioned.overdue_since = Some(now);
+            }
             state.in_flight = state.in_flight.saturating_sub(1);
             state.finished(now, *key, Some(*offset), true);
             state.add_urgent_work(*broker);
         }
         if !late.is_empty() {
-            state.overdue_since = (!state.is_work_queue()).then_some(now);
             self.signals.wake();
         }
 
@@ -84,7 +96,7 @@ impl Assigned {
         let mut state = self.state.lock();
         if state.in_flight > 0
             || state
-                .overdue_since
+                .overdue_since()
                 .is_none_or(|since| now < since + ASKING_TIME)
         {
             return false;
@@ -124,7 +136,7 @@ impl Assigned {
             }
         }
 
-        let hangs = || self.state.lock().overdue_since.is_some();
+        let hangs = || self.state.lock().overdue_since().is_some();
         while hangs() && work.changed().await.is_ok() {}
     }
 }

@@ -7,8 +7,10 @@ use std::time::Duration;
 use quorate_protocol::DELIVER_AT_HEADER;
 
 use crate::group::assigned::Assigned;
+use crate::group::assigned::retry_turns::RetryTurn;
 use crate::group::assigned::turns::earliest;
 use crate::group::circuit_breaker::Trial;
+use crate::group::order::Order;
 use crate::group::owned::{Delivered, NextDelivery, Taking, Wanted};
 use crate::group::progress::Answer;
 use crate::group::state::{AssignedState, Ending};
@@ -91,7 +93,9 @@ impl Assigned {
             return NextDelivery::Ended;
         }
 
-        state.offered = None;
+        if let Order::Queue(queue) = &mut state.order {
+            queue.offered = None;
+        }
         if state.in_flight >= self.options.in_flight_max().min(state.in_flight_limit) {
             return NextDelivery::Wait(None);
         }
@@ -107,17 +111,21 @@ impl Assigned {
         }
 
         let untried = retry_at.is_some();
-        let next = if untried || state.is_work_queue() {
-            let attempts_max = if untried { 0 } else { u32::MAX };
-            self.choose(state, now, attempts_max, taking)
-        } else {
-            self.choose_in_partition_order(state, now, taking)
+        let next = match &mut state.order {
+            _ if untried => self.choose(state, now, 0, taking),
+            Order::Queue(_) => self.choose(state, now, u32::MAX, taking),
+            Order::Partitioned(partitioned) => {
+                let turn = RetryTurn::of(partitioned, now);
+                self.choose_in_partition_order(state, turn, now, taking)
+            }
         };
 
         match next {
             NextDelivery::Item(Ok(delivered)) => state.hand_out(delivered, now, taking),
             NextDelivery::Wait(wake) => {
-                state.note_waiting(now, untried);
+                if let Order::Queue(queue) = &mut state.order {
+                    queue.note_waiting(&mut state.brokers, now, untried);
+                }
                 NextDelivery::Wait(earliest(wake, retry_at))
             }
             next => next,

@@ -8,26 +8,46 @@ use quorate_protocol::internal::{RepeatedAttempt, retry_urgency};
 
 use crate::group::assigned::Assigned;
 use crate::group::assigned::turns::earliest;
+use crate::group::order::Order;
 use crate::group::owned::{NextDelivery, Taking, Wanted};
+use crate::group::partitioned::state::PartitionedState;
 use crate::group::state::AssignedState;
 
 /// A busy member searches its partitions for due retries this often.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 
+/// What the budget allows retries at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RetryTurn {
+    attempts_max: u32,
+    spent_until: Duration,
+    is_search_due: bool,
+}
+
+impl RetryTurn {
+    pub(super) fn of(partitioned: &mut PartitionedState, now: Duration) -> Self {
+        Self {
+            attempts_max: partitioned.retry_budget.attempts_max(now),
+            spent_until: partitioned.retry_budget.spent_until(),
+            is_search_due: now >= partitioned.retry_search_at,
+        }
+    }
+}
+
 impl AssignedState {
     /// Charges an attempt that is still in flight, and has run for this time.
     pub(super) fn charge_retry(&mut self, now: Duration, attempt: RepeatedAttempt, took: Duration) {
-        if self.is_work_queue() {
+        let Order::Partitioned(partitioned) = &mut self.order else {
             return;
-        }
+        };
 
         let slots = u32::try_from(self.in_flight.max(1)).unwrap_or(u32::MAX);
         let mut time = took / slots;
         if !attempt.has_succeeded {
             // The other records in flight may only have waited behind it, as those of a batch do.
-            time = time.max(took.min(now.saturating_sub(self.answered_at)));
+            time = time.max(took.min(now.saturating_sub(partitioned.answered_at)));
         }
-        self.retry_budget.charge(now, attempt, time);
+        partitioned.retry_budget.charge(now, attempt, time);
     }
 
     /// The most urgent retry with at most so many attempts.
@@ -60,19 +80,26 @@ impl Assigned {
     pub(super) fn choose_in_partition_order(
         &self,
         state: &mut AssignedState,
+        turn: RetryTurn,
         now: Duration,
         taking: Taking,
     ) -> NextDelivery {
-        let attempts_max = state.retry_budget.attempts_max(now);
-        if now >= state.retry_search_at {
+        let RetryTurn {
+            attempts_max,
+            spent_until,
+            is_search_due,
+        } = turn;
+        if is_search_due {
             match state.next_retry(now, attempts_max, taking) {
-                NextDelivery::Wait(_) => state.retry_search_at = now + SEARCH_INTERVAL,
+                NextDelivery::Wait(_) => {}
                 next => return next,
+            }
+            if let Order::Partitioned(partitioned) = &mut state.order {
+                partitioned.retry_search_at = now + SEARCH_INTERVAL;
             }
         }
 
         // Retries beyond the budget yield only to a record that is ready, or is due meanwhile.
-        let spent_until = state.retry_budget.spent_until();
         let wake = match self.choose(state, now, attempts_max, taking) {
             NextDelivery::Wait(due)
                 if now < spent_until && due.is_none_or(|due| due > spent_until) =>
@@ -84,7 +111,9 @@ impl Assigned {
         match state.next_retry(now, u32::MAX, taking) {
             NextDelivery::Wait(due) => NextDelivery::Wait(earliest(wake, due)),
             next => {
-                state.retry_budget.forgive(now);
+                if let Order::Partitioned(partitioned) = &mut state.order {
+                    partitioned.retry_budget.forgive(now);
+                }
                 next
             }
         }

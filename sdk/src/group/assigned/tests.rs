@@ -12,6 +12,18 @@ use crate::record::Record;
 const BROKER: BrokerId = BrokerId::new(1);
 const PARTITION: PartitionKey = (TopicId::new(1), PartitionId::new(0));
 
+fn state_in(order: GroupOrder) -> AssignedState {
+    let mut state = AssignedState::new(TopicPatterns::default(), Duration::ZERO);
+    state.set_rules(
+        RetryRules {
+            order,
+            ..state.rules
+        },
+        Duration::ZERO,
+    );
+    state
+}
+
 /// The member gets the partition. Returns the period.
 fn own(state: &mut AssignedState) -> u64 {
     let topic = Arc::<str>::from("t");
@@ -38,7 +50,7 @@ fn own(state: &mut AssignedState) -> u64 {
 
 #[test]
 fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
-    let mut state = AssignedState::new(TopicPatterns::default());
+    let mut state = state_in(GroupOrder::Partition);
     own(&mut state);
     let mut lost_leaders = state.leader_lost.subscribe();
     for is_first in [true, false] {
@@ -49,7 +61,7 @@ fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
 
 #[test]
 fn late_assignment_of_an_earlier_leader_is_refused() {
-    let mut state = AssignedState::new(TopicPatterns::default());
+    let mut state = state_in(GroupOrder::Partition);
     own(&mut state);
     let check = |state: &AssignedState, term| state.check_term(PARTITION, Term::new(term));
     assert!(check(&state, 5).is_ok() && check(&state, 6).is_ok());
@@ -68,8 +80,7 @@ fn work_queue_does_not_continue_after_its_session() {
         (GroupOrder::None, end, false),
         (GroupOrder::Partition, end, true),
     ] {
-        let mut state = AssignedState::new(TopicPatterns::default());
-        state.rules.order = order;
+        let mut state = state_in(order);
         state.brokers.entry(BROKER).or_default().valid_until = end;
         own(&mut state);
         state.suspend(PARTITION);
@@ -82,7 +93,7 @@ fn work_queue_does_not_continue_after_its_session() {
 #[test]
 fn records_from_before_a_loss_are_not_owned_again() {
     let now = Duration::from_secs(1);
-    let mut state = AssignedState::new(TopicPatterns::default());
+    let mut state = state_in(GroupOrder::Partition);
     state.brokers.entry(BROKER).or_default().valid_until = now * 2;
     let delivered = |period| Delivered {
         record: Record::sample(0),
@@ -105,7 +116,7 @@ fn records_from_before_a_loss_are_not_owned_again() {
 #[test]
 fn failures_in_a_row_end_with_one_record_at_a_time() {
     let now = Duration::from_secs(1);
-    let mut state = AssignedState::new(TopicPatterns::default());
+    let mut state = state_in(GroupOrder::Partition);
     let failure = |delay| Answer::Retry {
         record: Box::new(Record::sample(0)),
         delay,
@@ -144,38 +155,37 @@ fn member_with_a_slow_clock_gives_up_before_its_broker() {
 
 #[test]
 fn waiting_program_wakes_a_stream_that_has_planned_to_send() {
-    let mut state = AssignedState::new(TopicPatterns::default());
-    state.rules.order = GroupOrder::None;
+    let mut state = state_in(GroupOrder::None);
     state.add_work(BROKER);
     let work = state.brokers[&BROKER].work.subscribe();
     state.add_work(BROKER);
     assert!(!work.has_changed().unwrap());
-    state.note_waiting(Duration::ZERO, false);
+    let queue = state.order.queue_mut().unwrap();
+    queue.note_waiting(&mut state.brokers, Duration::ZERO, false);
     assert!(work.has_changed().unwrap());
 }
 
 #[test]
 fn program_that_collects_records_gets_some_in_advance() {
     let now = Duration::from_secs(1);
-    let mut state = AssignedState::new(TopicPatterns::default());
-    state.rules.order = GroupOrder::None;
+    let mut state = state_in(GroupOrder::None);
     let mut take = |records| {
         for _ in 0..records {
             state.in_flight += 1;
             state.note_delivery(now, Taking::Single);
         }
-        state.speed(now)
+        state.order.queue_mut().unwrap().speed(now)
     };
     assert_eq!(take(16), 0, "these may be slow jobs that run in parallel");
     assert!(take(500) > 400);
-    assert_eq!(state.speed(now * 2), 0);
+    assert_eq!(state.order.queue_mut().unwrap().speed(now * 2), 0);
 }
 
 #[test]
 fn lost_session_is_a_warning_and_fails_the_next_commit() {
     let end = Duration::from_secs(10);
     for (now, warns) in [(end / 2, false), (end, true)] {
-        let mut state = AssignedState::new(TopicPatterns::default());
+        let mut state = state_in(GroupOrder::Partition);
         state.brokers.entry(BROKER).or_default().valid_until = end;
         own(&mut state);
         let progress = &mut state.partitions.get_mut(&PARTITION).unwrap().progress;
@@ -190,7 +200,7 @@ fn lost_session_is_a_warning_and_fails_the_next_commit() {
 
 #[test]
 fn held_record_is_reported_only_while_a_loop_waits() {
-    let mut state = AssignedState::new(TopicPatterns::default());
+    let mut state = state_in(GroupOrder::Partition);
     own(&mut state);
     let step = Duration::from_millis(1);
     let owned = state.partitions.get_mut(&PARTITION).unwrap();

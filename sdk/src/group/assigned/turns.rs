@@ -3,6 +3,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
+use crate::group::order::Order;
 use crate::group::owned::{NextDelivery, PartitionKey, Taking, Wanted};
 use crate::group::priority::Reserve;
 use crate::group::state::AssignedState;
@@ -24,7 +25,7 @@ impl AssignedState {
     pub(in crate::group) fn next_in_turn(&mut self, now: Duration, wanted: Wanted) -> NextDelivery {
         let last = self.turn;
         if let Some((key, taken)) = last
-            && (taken < TURN && (now < self.turn_ends || !self.is_work_queue())
+            && (taken < TURN && self.order.queue().is_none_or(|queue| now < queue.turn_ends)
                 || self
                     .partitions
                     .get(&key)
@@ -47,7 +48,9 @@ impl AssignedState {
             match self.next_of(key, now, wanted) {
                 NextDelivery::Item(item) => {
                     self.turn = Some((key, 1));
-                    self.turn_ends = now + TURN_TIME;
+                    if let Order::Queue(queue) = &mut self.order {
+                        queue.turn_ends = now + TURN_TIME;
+                    }
                     return NextDelivery::Item(item);
                 }
                 NextDelivery::Wait(due) => wake = earliest(wake, due),
@@ -66,14 +69,14 @@ impl AssignedState {
         taking: Taking,
         leases_max: usize,
     ) -> NextDelivery {
-        let reserve = match self.speed(now) {
-            _ if !self.is_work_queue() || self.brokers.len() == 1 => Reserve::Many,
+        let reserve = match self.order.queue_mut().map(|queue| queue.speed(now)) {
+            _ if self.brokers.len() == 1 => Reserve::Many,
             // A batch has waited for all brokers.
             _ if matches!(taking, Taking::InBatch { .. }) => Reserve::Many,
             // The speed includes the record that the application has just answered.
-            0 | 1 => Reserve::None,
-            speed if (speed * 2).min(leases_max) < RESERVE_ENOUGH => Reserve::Few,
-            _ => Reserve::Many,
+            Some(0 | 1) => Reserve::None,
+            Some(speed) if (speed * 2).min(leases_max) < RESERVE_ENOUGH => Reserve::Few,
+            Some(_) | None => Reserve::Many,
         };
         let mut ranked: Vec<_> = self
             .partitions

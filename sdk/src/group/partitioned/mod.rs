@@ -4,3 +4,4 @@
 pub(super) mod notice_queue;
 mod notice_waits;
 pub(super) mod notices;
+pub(super) mod state;

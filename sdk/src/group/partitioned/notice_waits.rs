@@ -13,20 +13,24 @@ impl Assigned {
     pub(in crate::group) fn start_notices(&self) -> bool {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        if state.is_work_queue() || state.notices.is_some() {
+        let state = &mut *state;
+        let partitioned = state.order.partitioned_mut();
+        let Some(partitioned) = partitioned.filter(|order| order.notices.is_none()) else {
             return false;
-        }
+        };
         let mut notices = NoticeQueue::new(self.options.session_timeout);
         for (key, owned) in &mut state.partitions {
             notices.update(*key, owned, now);
         }
-        state.notices = Some(notices);
+        partitioned.notices = Some(notices);
         true
     }
 
     pub(in crate::group) fn stop_notices(&self) {
         let mut state = self.state.lock();
-        state.notices = None;
+        if let Some(partitioned) = state.order.partitioned_mut() {
+            partitioned.notices = None;
+        }
         for owned in state.partitions.values_mut() {
             owned.is_noticed = false;
             owned.notice = None;
@@ -42,7 +46,7 @@ impl Assigned {
     pub(in crate::group) fn poll_notice(&self, cx: &Context<'_>) -> Poll<Option<QueuedNotice>> {
         let mut state = self.state.lock();
         let has_ended = !matches!(state.ending, Ending::No);
-        let Some(notices) = &mut state.notices else {
+        let Some(notices) = state.order.notices() else {
             return Poll::Ready(None);
         };
         if notices.unread.is_empty() && !has_ended {

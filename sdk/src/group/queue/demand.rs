@@ -24,17 +24,19 @@
 //! its broker before the delivery, so that a crash can be attributed to it.
 //!
 //! Invariants: a member that has ended demands nothing. An open breaker limits the prefetching to
-//! one record for each broker, besides those that wait for their keys. A batch wants no records in
-//! the state `None`, which `check_interest` verifies.
+//! one record for each broker, besides those that wait for their keys.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_protocol::{BrokerId, Demand, MemberState};
 
-use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
-use crate::group::owned::{BrokerSession, Taking};
-use crate::group::state::{AssignedState, Ending, Interest};
+use crate::group::order::Order;
+use crate::group::owned::{BrokerSession, OwnedPartition, PartitionKey, Sessions, Taking};
+use crate::group::queue::next_job::longest_rtt;
+use crate::group::queue::state::{Interest, QueueState};
+use crate::group::state::{AssignedState, Ending};
 
 /// An application with more records in flight than this probably batches them, as for one database
 /// insert. Judged by its answers alone it would seem slow, and get one record per round trip.
@@ -52,8 +54,6 @@ const WINDOWS_AHEAD: usize = 2;
 /// One of this many parts of the prefetched records is divided evenly among the brokers. By recent
 /// deliveries alone, a broker that had no records would get no demand, and could never send any.
 const PARTS: usize = 4;
-/// Fewer records that are taken together do not count as a batch.
-const BATCH_MIN: usize = 2;
 
 /// A broker's share of the `ahead` records to prefetch. One part is divided evenly among the
 /// `leaders` brokers with partitions, the others by their recent deliveries: `sent` from this one,
@@ -68,77 +68,42 @@ fn share(ahead: usize, leaders: usize, sent: usize, all: usize) -> usize {
     (even + (PARTS - 1) * by_deliveries).div_ceil(PARTS)
 }
 
-impl AssignedState {
+impl QueueState {
     /// Notes that the application waits for a record, and lets the brokers know that it has
     /// capacity.
-    pub(in crate::group) fn note_waiting(&mut self, now: Duration, untried: bool) {
+    pub(in crate::group) fn note_waiting(
+        &mut self,
+        brokers: &mut Sessions,
+        now: Duration,
+        untried: bool,
+    ) {
         self.occupation.note_free_slot(now);
 
-        let is_known = self.interest == Interest::Waiting && self.wants_untried == untried;
-        if self.is_work_queue() && !is_known {
+        if self.interest != Interest::Waiting || self.wants_untried != untried {
             self.interest = Interest::Waiting;
             self.wants_untried = untried;
-            self.await_answers(now);
-            self.brokers
+            self.await_answers(brokers, now);
+            brokers
                 .values_mut()
                 .for_each(BrokerSession::add_urgent_work);
         }
     }
 
-    pub(in crate::group) fn check_interest(&self) -> Result<()> {
-        if self.batch.wanted > 0 && self.interest == Interest::None {
-            return Err(Error::defect(
-                "an application without interest wants no batch",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Notes that the application has what it has waited for.
-    pub(super) fn stop_waiting(&mut self) {
-        self.interest = Interest::None;
-        self.batch.wanted = 0;
-        self.batch.round = None;
-    }
-
-    /// Notes that a record was delivered. If the application is slow, other members may get the
-    /// next ones.
-    pub(in crate::group) fn note_delivery(&mut self, now: Duration, taking: Taking) {
-        if self.is_work_queue() {
-            self.stop_waiting();
-            self.batch.last_size = 0;
-            self.rate.delivered_at = now;
-            // The caller of a batch has said how many records it needs.
-            if self.in_flight > COLLECTING_ABOVE && taking != (Taking::InBatch { several: true }) {
-                self.collecting.add(now);
-            }
-            if self.speed(now) == 0 || self.breaker.is_open() {
-                self.brokers.values_mut().for_each(BrokerSession::add_work);
-            }
-        }
-    }
-
-    /// About how many records the application needs in a tenth of a second, or in a few round trips
-    /// if that is longer.
-    pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
-        let answered = self.rate.recent(now);
-        // The answers for one batch come together, however long it has taken.
-        let is_one_batch = self.batch.last_size >= answered.max(BATCH_MIN);
-        // One answer for a long job shows no rate. A job that is prefetched for it would only be kept
-        // from other members, and take the place of a retry.
-        let is_slow = is_one_batch || self.rate.is_isolated;
-        let answered = if is_slow { 0 } else { answered };
-        answered.max(self.collecting.recent(now))
-    }
-
     /// A broker's share of the records to prefetch.
-    fn share_of(&mut self, broker: BrokerId, ahead: usize, now: Duration) -> usize {
+    fn share_of(
+        &mut self,
+        brokers: &mut Sessions,
+        partitions: &BTreeMap<PartitionKey, OwnedPartition>,
+        broker: BrokerId,
+        ahead: usize,
+        now: Duration,
+    ) -> usize {
         let mut leaders = 0;
         let mut sent = None;
         let mut all = 0;
         let mut rtt = Duration::ZERO;
-        for (id, session) in &mut self.brokers {
-            if self.partitions.values().any(|owned| owned.broker == *id) {
+        for (id, session) in brokers {
+            if partitions.values().any(|owned| owned.broker == *id) {
                 session.received.window = self.rate.window;
                 let recent = session.received.recent(now);
                 leaders += 1;
@@ -154,6 +119,27 @@ impl AssignedState {
         // none is asked for one record.
         sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, sent, all))
     }
+}
+
+impl AssignedState {
+    /// Notes that a record was delivered. If the application is slow, other members may get the
+    /// next ones.
+    pub(in crate::group) fn note_delivery(&mut self, now: Duration, taking: Taking) {
+        let Order::Queue(queue) = &mut self.order else {
+            return;
+        };
+
+        queue.stop_waiting();
+        queue.batch.last_size = 0;
+        queue.rate.delivered_at = now;
+        // The caller of a batch has said how many records it needs.
+        if self.in_flight > COLLECTING_ABOVE && taking != (Taking::InBatch { several: true }) {
+            queue.collecting.add(now);
+        }
+        if queue.speed(now) == 0 || self.breaker.is_open() {
+            self.brokers.values_mut().for_each(BrokerSession::add_work);
+        }
+    }
 
     /// Returns prefetched records to the brokers if the application has stopped polling. Returns
     /// whether it must be woken to find that out.
@@ -163,18 +149,19 @@ impl AssignedState {
                 .values()
                 .any(|owned| owned.progress.prefetched() > 0)
         };
-        if !self.wants_record() || !has_prefetched() {
+        let queue = self.order.queue_mut();
+        let Some(queue) = queue.filter(|queue| queue.wants_record() && has_prefetched()) else {
             return false;
-        }
-        let Some(since) = self.offered else {
-            self.offered = Some(now);
+        };
+        let Some(since) = queue.offered else {
+            queue.offered = Some(now);
             return true;
         };
         if now >= since + OFFER_TIME {
-            self.offered = None;
-            self.interest = Interest::Idle;
+            queue.offered = None;
+            queue.interest = Interest::Idle;
             // The batch has to ask for these records again.
-            self.batch.round = None;
+            queue.batch.round = None;
             self.partitions
                 .values_mut()
                 .for_each(|owned| owned.return_prefetched());
@@ -187,26 +174,25 @@ impl AssignedState {
 }
 
 impl Assigned {
-    /// What the brokers have to know besides the demand, and when that changes by itself.
-    pub(in crate::group) fn member_state(&self) -> (MemberState, Option<Duration>) {
+    /// What the brokers of a work queue have to know besides the demand, and when that changes by
+    /// itself.
+    pub(in crate::group) fn member_state(&self) -> Option<(MemberState, Option<Duration>)> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        let rtt = state.longest_rtt();
-        let is_asking = state.wants_record();
+        let (rtt, stores_leases) = (longest_rtt(&state.brokers), state.stores_leases);
+        let queue = state.order.queue_mut()?;
+        let is_asking = queue.wants_record();
 
-        let is_occupied = state.occupation.check(now, is_asking, rtt);
-        let changes_at = state
+        let is_occupied = queue.occupation.check(now, is_asking, rtt);
+        let changes_at = queue
             .occupation
             .ends_at(rtt)
             .filter(|_| is_occupied && is_asking);
-        let stores_leases = state.stores_leases;
-        (
-            MemberState {
-                stores_leases,
-                is_occupied,
-            },
-            changes_at,
-        )
+        let member = MemberState {
+            stores_leases,
+            is_occupied,
+        };
+        Some((member, changes_at))
     }
 
     /// How many records a broker may lease: those in flight, and about as many as the application
@@ -220,15 +206,15 @@ impl Assigned {
         if let Some(session) = state.brokers.get_mut(&broker) {
             session.has_work = false;
         }
-        if !matches!(state.ending, Ending::No) {
+        let (Order::Queue(queue), Ending::No) = (&mut state.order, &state.ending) else {
             return Demand::default();
-        }
+        };
         let is_open = state.breaker.is_open();
-        let wants_record = state.wants_record();
+        let wants_record = queue.wants_record();
         let ahead = if is_open {
             0
         } else {
-            state.speed(now) * WINDOWS_AHEAD
+            queue.speed(now) * WINDOWS_AHEAD
         };
         // The application has already asked for a record whose announcement is not confirmed yet,
         // so that record must not be returned as unused.
@@ -239,8 +225,14 @@ impl Assigned {
             .min(state.in_flight_limit)
             .saturating_sub(state.in_flight);
         // Any one broker may have all records of a batch.
-        let batch = if is_open { 0 } else { state.batch.wanted };
-        let share = state.share_of(broker, ahead.min(free), now);
+        let batch = if is_open { 0 } else { queue.batch.wanted };
+        let share = queue.share_of(
+            &mut state.brokers,
+            &state.partitions,
+            broker,
+            ahead.min(free),
+            now,
+        );
         let session = state.brokers.get(&broker);
         let carried = session.map_or(usize::MAX, |session| session.transfer.records_max());
         let share = share.max(batch.min(free)).min(carried);
@@ -260,7 +252,7 @@ impl Assigned {
             // Prefetched records go back if the application needs none, or if records that wait for
             // their keys fill all the room. A batch that is being taken may still need them.
             let is_unused = ahead == 0 && owned.progress.prefetched() > 0;
-            if (is_unused || (waiting > 0 && waiting >= free)) && state.batch.may_return() {
+            if (is_unused || (waiting > 0 && waiting >= free)) && queue.batch.may_return() {
                 owned.return_prefetched();
             } else {
                 records += waiting.min(free.saturating_sub(share));
@@ -268,8 +260,8 @@ impl Assigned {
         }
         Demand {
             records: u32::try_from(records).unwrap_or(u32::MAX),
-            untried: is_open && state.wants_untried,
-            standby: state.interest == Interest::Idle,
+            untried: is_open && queue.wants_untried,
+            standby: queue.interest == Interest::Idle,
         }
     }
 

@@ -6,9 +6,11 @@ use std::time::Duration;
 use quorate_protocol::{BrokerId, Fetch};
 
 use crate::group::assigned::Assigned;
-use crate::group::owned::{BatchWait, BrokerSession};
+use crate::group::order::Order;
+use crate::group::owned::{BatchWait, BrokerSession, Sessions};
 use crate::group::queue::fetch_round::{BatchStep, ROUND_TIME_MAX, Round};
-use crate::group::state::{AssignedState, Ending, Interest};
+use crate::group::queue::state::{Interest, QueueState};
+use crate::group::state::{AssignedState, Ending};
 
 /// For this long after a round, records whose keys have become free are delivered without another
 /// one. Otherwise each record of a busy key would take a round trip.
@@ -31,47 +33,16 @@ impl AssignedState {
         (ready, blocked)
     }
 
-    /// Asks all brokers. Returns when to look again at the latest, if any is to be waited for.
-    fn begin_round(&mut self, now: Duration, until: Duration, blocked: usize) -> Option<Duration> {
-        self.batch.round = Some(Round {
-            until,
-            blocked,
-            was_empty: false,
-        });
-        for session in self.brokers.values_mut() {
-            session.fetch.begin();
-            session.add_urgent_work();
-        }
-        self.awaited(now, until)
-    }
-
-    fn awaited(&mut self, now: Duration, until: Duration) -> Option<Duration> {
-        let sessions = self.brokers.values_mut();
-        sessions
-            .filter_map(|session| session.fetch.awaited(now, until))
-            .min()
-    }
-
-    /// Tells the brokers that the application waits for `records`.
-    fn want(&mut self, now: Duration, records: usize) {
-        if std::mem::replace(&mut self.batch.wanted, records) != records {
-            self.brokers
-                .values_mut()
-                .for_each(BrokerSession::add_urgent_work);
-        }
-        self.note_waiting(now, self.wants_untried);
-    }
-
     /// A slow application that polls without waiting finds only prefetched records, so the member
     /// asks for those that no other member wants.
     pub(super) fn prefetch_for_polling(&mut self, now: Duration) {
-        if self.batch.polled > 0
-            && self.is_work_queue()
-            && !self.wants_record()
-            && self.speed(now) == 0
+        if let Order::Queue(queue) = &mut self.order
+            && queue.batch.polled > 0
+            && !queue.wants_record()
+            && queue.speed(now) == 0
         {
-            self.interest = Interest::Idle;
-            self.batch.wanted = self.batch.polled;
+            queue.interest = Interest::Idle;
+            queue.batch.wanted = queue.batch.polled;
             self.brokers
                 .values_mut()
                 .for_each(BrokerSession::add_urgent_work);
@@ -81,35 +52,75 @@ impl AssignedState {
     /// Until when a batch of `max` records waits for the brokers. `None`: it has what there is.
     fn collect(&mut self, now: Duration, max: usize, wait: BatchWait) -> Option<Duration> {
         let (ready, blocked) = self.count_prefetched();
-        let round = self.batch.round;
-        let awaited = round.and_then(|round| self.awaited(now, round.until));
+        let (queue, brokers) = (self.order.queue_mut()?, &mut self.brokers);
+        let round = queue.batch.round;
+        let awaited = round.and_then(|round| awaited(brokers, now, round.until));
         // The broker of a retry or of a preferred topic need not be the first to answer.
         if ready >= max && !(self.has_priority && awaited.is_some()) {
             let asked_at = round?.until - ROUND_TIME_MAX;
-            return awaited.min(self.answers_awaited(now, asked_at, BATCH_ANSWER_TIME));
+            return awaited.min(queue.answers_awaited(brokers, now, asked_at, BATCH_ANSWER_TIME));
         }
-        let completed = self.batch.completed;
+        let completed = queue.batch.completed;
         let is_recent = completed.is_some_and(|time| now < time + BUSY_KEY_TIME);
         if round.is_none() && ready > 0 && blocked > 0 && is_recent {
             return None;
         }
-        self.want(now, max);
+        queue.want(brokers, now, max);
         match round {
             _ if wait == BatchWait::Never => None,
             Some(_) if awaited.is_some() => awaited,
             Some(round) if !round.was_empty && blocked > round.blocked && now < round.until => {
                 // Later records of some keys have taken the place of other keys.
-                self.begin_round(now, round.until, blocked)
+                queue.begin_round(brokers, now, round.until, blocked)
             }
             Some(round) if !round.was_empty || ready == 0 => {
                 let was_empty = ready == 0;
-                self.batch.round = Some(Round { was_empty, ..round });
-                self.batch.completed = Some(now);
+                queue.batch.round = Some(Round { was_empty, ..round });
+                queue.batch.completed = Some(now);
                 None
             }
             // Records that arrive after an empty round may be the first of many.
-            Some(_) | None => self.begin_round(now, now + ROUND_TIME_MAX, blocked),
+            Some(_) | None => queue.begin_round(brokers, now, now + ROUND_TIME_MAX, blocked),
         }
+    }
+}
+
+fn awaited(brokers: &mut Sessions, now: Duration, until: Duration) -> Option<Duration> {
+    let sessions = brokers.values_mut();
+    sessions
+        .filter_map(|session| session.fetch.awaited(now, until))
+        .min()
+}
+
+impl QueueState {
+    /// Asks all brokers. Returns when to look again at the latest, if any is to be waited for.
+    fn begin_round(
+        &mut self,
+        brokers: &mut Sessions,
+        now: Duration,
+        until: Duration,
+        blocked: usize,
+    ) -> Option<Duration> {
+        self.batch.round = Some(Round {
+            until,
+            blocked,
+            was_empty: false,
+        });
+        for session in brokers.values_mut() {
+            session.fetch.begin();
+            session.add_urgent_work();
+        }
+        awaited(brokers, now, until)
+    }
+
+    /// Tells the brokers that the application waits for `records`.
+    fn want(&mut self, brokers: &mut Sessions, now: Duration, records: usize) {
+        if std::mem::replace(&mut self.batch.wanted, records) != records {
+            brokers
+                .values_mut()
+                .for_each(BrokerSession::add_urgent_work);
+        }
+        self.note_waiting(brokers, now, self.wants_untried);
     }
 }
 
@@ -119,10 +130,10 @@ impl Assigned {
     pub(in crate::group) fn collect(&self, max: usize, wait: BatchWait) -> Option<Duration> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        if !state.is_work_queue() || !matches!(state.ending, Ending::No) {
+        if !matches!(state.ending, Ending::No) {
             return None;
         }
-        state.offered = None;
+        state.order.queue_mut()?.offered = None;
         let free = self.options.in_flight_max().saturating_sub(state.in_flight);
         let max = max.min(if state.breaker.is_open() {
             free.min(1)
@@ -133,7 +144,7 @@ impl Assigned {
         let needs_round = max > 1 || (max == 1 && wait == BatchWait::ForBrokers);
         let until = needs_round.then(|| state.collect(now, max, wait)).flatten();
         if until.is_none() {
-            state.batch.step = BatchStep::Taking;
+            state.order.queue_mut()?.batch.step = BatchStep::Taking;
         }
         until
     }
@@ -141,7 +152,9 @@ impl Assigned {
     /// The call takes no further records, so the member may return the others to the brokers.
     pub(in crate::group) fn end_taking(&self) {
         let mut state = self.state.lock();
-        if std::mem::take(&mut state.batch.step) == BatchStep::ReturnDeferred {
+        if let Order::Queue(queue) = &mut state.order
+            && std::mem::take(&mut queue.batch.step) == BatchStep::ReturnDeferred
+        {
             state.brokers.values_mut().for_each(BrokerSession::add_work);
         }
     }
@@ -149,10 +162,10 @@ impl Assigned {
     /// A call has returned a batch of this size. The member asks for no further records.
     pub(in crate::group) fn end_batch(&self, size: usize) {
         let mut state = self.state.lock();
-        if state.is_work_queue() {
-            let was_asking = state.wants_record() || state.batch.wanted > 0;
-            state.stop_waiting();
-            state.batch.last_size = size;
+        if let Order::Queue(queue) = &mut state.order {
+            let was_asking = queue.wants_record() || queue.batch.wanted > 0;
+            queue.stop_waiting();
+            queue.batch.last_size = size;
             if size > 0 {
                 state.guard.end_batch();
             }
@@ -166,7 +179,9 @@ impl Assigned {
     pub(in crate::group) fn set_polled(&self, records: usize) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        state.batch.polled = records;
+        if let Order::Queue(queue) = &mut state.order {
+            queue.batch.polled = records;
+        }
         state.prefetch_for_polling(now);
     }
 

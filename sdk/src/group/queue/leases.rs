@@ -4,23 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::{BrokerId, Claim, GroupOrder, Lend, Missed, Suspects, offset_ranges};
+use quorate_protocol::{BrokerId, Claim, Lend, Missed, Suspects, offset_ranges};
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;
+use crate::group::order::Order;
 use crate::group::owned::PartitionSource;
-use crate::group::state::AssignedState;
 
 /// How long the answers of a work queue are batched.
 const WAIT_MAX: Duration = Duration::from_millis(5);
 /// The leases on their way may take the session timeout divided by this, and two round trips.
 const TRANSFERS_PER_SESSION: u32 = 8;
-
-impl AssignedState {
-    pub(in crate::group) fn is_work_queue(&self) -> bool {
-        self.rules.order != GroupOrder::Partition
-    }
-}
 
 impl Assigned {
     pub(in crate::group) fn is_work_queue(&self) -> bool {
@@ -31,12 +25,11 @@ impl Assigned {
     pub(in crate::group) fn commit_wait(&self, broker: BrokerId) -> Duration {
         let state = self.state.lock();
         let interval = self.options.commit_interval;
-        if state.is_urgent(broker) || state.wants_record() {
-            Duration::ZERO
-        } else if state.is_work_queue() {
-            interval.min(WAIT_MAX)
-        } else {
-            interval
+        match &state.order {
+            _ if state.is_urgent(broker) => Duration::ZERO,
+            Order::Queue(queue) if queue.wants_record() => Duration::ZERO,
+            Order::Queue(_) => interval.min(WAIT_MAX),
+            Order::Partitioned(_) => interval,
         }
     }
 
@@ -100,11 +93,13 @@ impl Assigned {
         session
             .received
             .add_many(now, usize::try_from(records).unwrap_or_default());
-        state.occupation.has_retries |= !lend.failed.is_empty();
-        state.may_have_retry |= !lend.failed.is_empty() || !suspects.is_empty();
-        state.offered = state
-            .offered
-            .or_else(|| state.wants_record().then_some(now));
+        if let Order::Queue(queue) = &mut state.order {
+            queue.occupation.has_retries |= !lend.failed.is_empty();
+            queue.may_have_retry |= !lend.failed.is_empty() || !suspects.is_empty();
+            queue.offered = queue
+                .offered
+                .or_else(|| queue.wants_record().then_some(now));
+        }
         let key = Self::key_of(&state, broker, lend.assignment);
         if let Some(key) = key {
             state.add_suspects(key, suspects, now);

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use crate::group::owned::{NextDelivery, OwnedPartition, PartitionKey, Taking, Wanted};
+use crate::group::owned::{NextDelivery, OwnedPartition, PartitionKey, Sessions, Taking, Wanted};
+use crate::group::queue::state::QueueState;
 use crate::group::state::AssignedState;
 
 /// Up to this speed, an application counts as slow when it has a retry. A faster one has prefetched
@@ -19,33 +20,36 @@ const JOB_ANSWER_TIME: Duration = Duration::from_millis(5);
 /// most one of this many parts of the member's time.
 const TIME_PARTS: u32 = 20;
 
-impl AssignedState {
+pub(super) fn longest_rtt(brokers: &Sessions) -> Duration {
+    let sessions = brokers.values();
+    sessions.fold(Duration::ZERO, |rtt, session| rtt.max(session.rtt))
+}
+
+impl QueueState {
     /// Until when an application that has asked all brokers waits for those that have not answered,
     /// if it is slow. Each gets its round trip and `answer_time`.
     pub(super) fn answers_awaited(
         &mut self,
+        brokers: &Sessions,
         now: Duration,
         asked_at: Duration,
         answer_time: Duration,
     ) -> Option<Duration> {
-        let end = asked_at + self.longest_rtt() + answer_time;
-        (now < end && self.brokers.len() > 1 && self.speed(now) <= 1).then_some(end)
+        let end = asked_at + longest_rtt(brokers) + answer_time;
+        (now < end && brokers.len() > 1 && self.speed(now) <= 1).then_some(end)
     }
 
     /// The member begins to ask all brokers for a record.
-    pub(super) fn await_answers(&mut self, now: Duration) {
-        if let Some(end) = self.answers_awaited(now, now, JOB_ANSWER_TIME)
+    pub(super) fn await_answers(&mut self, brokers: &Sessions, now: Duration) {
+        if let Some(end) = self.answers_awaited(brokers, now, now, JOB_ANSWER_TIME)
             && now >= self.answers_awaited_until + (end - now) * (TIME_PARTS - 1)
         {
             self.answers_awaited_until = end;
         }
     }
+}
 
-    pub(super) fn longest_rtt(&self) -> Duration {
-        let sessions = self.brokers.values();
-        sessions.fold(Duration::ZERO, |rtt, session| rtt.max(session.rtt))
-    }
-
+impl AssignedState {
     /// The next record of a work queue without priorities.
     pub(in crate::group) fn next_job(
         &mut self,
@@ -60,23 +64,25 @@ impl AssignedState {
         }
 
         // A batch has waited before its first record.
-        if now < self.answers_awaited_until
+        if let Some(queue) = self.order.queue()
+            && now < queue.answers_awaited_until
             && !matches!(taking, Taking::InBatch { .. })
             && self.has_only_some_answers()
         {
-            return NextDelivery::Wait(Some(self.answers_awaited_until));
+            return NextDelivery::Wait(Some(queue.answers_awaited_until));
         }
         self.next_in_turn(now, wanted)
     }
 
     fn partition_with_retry(&mut self, now: Duration) -> Option<PartitionKey> {
-        if !self.may_have_retry || self.speed(now) > SLOW_SPEED_MAX {
+        let queue = self.order.queue_mut()?;
+        if !queue.may_have_retry || queue.speed(now) > SLOW_SPEED_MAX {
             return None;
         }
 
         let mut partitions = self.partitions.iter();
         let found = partitions.find(|(_, owned)| owned.progress.has_prefetched_retry());
-        self.may_have_retry = found.is_some();
+        queue.may_have_retry = found.is_some();
         found.map(|(key, _)| *key)
     }
 
@@ -93,20 +99,20 @@ impl AssignedState {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::{BrokerId, TopicPatterns};
+    use quorate_protocol::BrokerId;
 
     use super::*;
 
     #[test]
     fn waits_take_a_twentieth_of_the_time_at_most() {
-        let mut state = AssignedState::new(TopicPatterns::default());
+        let (mut queue, mut brokers) = (QueueState::default(), Sessions::new());
         for broker in [1, 2].map(BrokerId::new) {
-            state.brokers.entry(broker).or_default().rtt = Duration::from_millis(45);
+            brokers.entry(broker).or_default().rtt = Duration::from_millis(45);
         }
 
         let waiting = (1_000..11_000).map(Duration::from_millis).filter(|now| {
-            state.await_answers(*now);
-            *now < state.answers_awaited_until
+            queue.await_answers(&brokers, *now);
+            *now < queue.answers_awaited_until
         });
 
         assert_eq!(waiting.count(), 500);

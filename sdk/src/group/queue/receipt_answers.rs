@@ -12,7 +12,9 @@ use crate::group::queue::receipt::LoanReceipt;
 impl Assigned {
     /// A broker allows numbers in receipts.
     pub(in crate::group) fn begin_numbering(&self, allowed: NumberDeliveries) {
-        self.state.lock().last_receipt.get_or_insert(allowed.after);
+        if let Some(queue) = self.state.lock().order.queue_mut() {
+            queue.last_receipt.get_or_insert(allowed.after);
+        }
     }
 
     /// The numbers of receipts that a broker does not know yet.
@@ -32,12 +34,9 @@ impl Assigned {
     /// Creates the one receipt of a delivery. `None` unless the group is a work queue.
     pub(in crate::group) fn issue_receipt(&self, delivered: &Delivered) -> Option<LoanReceipt> {
         let mut state = self.state.lock();
-        if !state.is_work_queue() {
-            return None;
-        }
-
-        let number = state.last_receipt.map(|last| last.wrapping_add(1));
-        state.last_receipt = number;
+        let queue = state.order.queue_mut()?;
+        let number = queue.last_receipt.map(|last| last.wrapping_add(1));
+        queue.last_receipt = number;
 
         let offset = state.holding(delivered).map(|_| delivered.record.offset);
         let owned = state.partitions.get_mut(&delivered.partition);
@@ -90,7 +89,7 @@ impl Assigned {
             .filter(|(offset, passed)| owned.answered_elsewhere(*offset, *passed));
         let settled: Vec<_> = settled.collect();
         state.in_flight = state.in_flight.saturating_sub(settled.len());
-        state.rate.add_many(now, settled.len());
+        state.order.note_answers(now, settled.len(), false);
         for (offset, _) in settled {
             state.finished(now, key, Some(offset), false);
         }

@@ -78,8 +78,8 @@ impl Group {
     #[doc(hidden)]
     pub fn set_free_slots(&self, slots: usize) {
         let mut state = self.assigned.state.lock();
-        if slots == 0 {
-            state.stop_waiting();
+        if let Some(queue) = state.order.queue_mut().filter(|_| slots == 0) {
+            queue.stop_waiting();
         }
 
         let limit = state.in_flight + slots;
