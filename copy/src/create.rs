@@ -268,12 +268,9 @@ impl BackupJob {
     async fn judge_copies(
         &mut self,
         point: &Point,
-        marks: Option<BTreeMap<TopicId, CopyMark>>,
+        marks: BTreeMap<TopicId, CopyMark>,
     ) -> Result<BTreeMap<String, u64>> {
         let mut times = BTreeMap::new();
-        let Some(marks) = marks else {
-            return Ok(times);
-        };
         for copy in self.source.client().copies().list().await? {
             match marks.get(&copy.id) {
                 _ if !copy.read_only || point.topic(copy.id).is_none() => {}

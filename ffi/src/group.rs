@@ -53,8 +53,8 @@ unsafe fn topic_names<'a>(
 /// any thread, but not from a callback.
 ///
 /// Errors, with `*out` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has another value of a setting
-/// that all its members share. `QUORATE_E_FEATURE_NOT_FINALIZED`: run `quorate cluster finalize`
-/// first. `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+/// that all its members share. `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`, or the reason why
+/// no broker answered.
 ///
 /// # Safety
 /// `group` is NULL or NUL-terminated. `topics` is NULL or an array of `count` pointers, each NULL

@@ -88,9 +88,9 @@ pub unsafe extern "C" fn quorate_group_reset_partition(
 
 /// Delivers the records from `start` on again. Unlike a reset, it gives up nothing: earlier records
 /// stay waiting, delayed or parked. The arguments are those of `quorate_group_reset_partition`.
-/// Needs feature level 6. Free `*json` with `quorate_string_free`. Waits for the brokers.
-/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
-/// any thread, but not from a callback.
+/// Free `*json` with `quorate_string_free`. Waits for the brokers. `client.request_timeout_ms`
+/// limits each request, also with a longer `timeout_ms`. Call it from any thread, but not from a
+/// callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,

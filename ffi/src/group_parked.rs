@@ -110,11 +110,10 @@ pub unsafe extern "C" fn quorate_group_drop(
 }
 
 /// Publishes the dead letters of a consumer group to the topics that they came from, each once.
-/// Other groups skip the copies. Subscribers get them, and so do members with a client of version
-/// 0.6 or older, and groups of a compacted topic. If `dry_run` is not 0, they are only counted. If
-/// `count` is not NULL, it receives their number. Waits for the brokers.
-/// `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
-/// any thread, but not from a callback.
+/// Other groups skip the copies. Subscribers get them, and so do groups of a compacted topic. If
+/// `dry_run` is not 0, they are only counted. If `count` is not NULL, it receives their number.
+/// Waits for the brokers. `client.request_timeout_ms` limits each request, also with a longer
+/// `timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
 /// topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some

@@ -65,7 +65,7 @@ export class Clients extends Listing {
     const names = unanswered.map((id) => nameOf(pulse.now.cluster, id));
     return html`
       <${Charts} pulse=${pulse} charts=${CLIENT_CHARTS} />
-      ${names.length > 0 && html`<p class="warn">The clients of ${names.join(", ")} are missing: no answer, or the cluster is below feature level 4.</p>`}
+      ${names.length > 0 && html`<p class="warn">The clients of ${names.join(", ")} are missing: no answer.</p>`}
       ${incomplete && html`<p class="warn">A broker has more principals than it lists, so some may be missing here.</p>`}
       ${!pulse.now.caller.may_monitor && html`<p class="quiet">You see your own principal and those below it. All others need the permission “monitor”.</p>`}`;
   }

@@ -85,7 +85,7 @@ const DeadLetters = ({ name, letters }) => html`
       <a href=${link(["topics", letters.topic, "messages"])}>${letters.topic}</a>.
       ${letters.topic_records !== null && ` That topic holds ${plural(letters.topic_records, "message")}.`}</p>
     <p class="quiet"><code>quorate group redrive ${name} --dead-letters</code> publishes them again. Other groups skip the
-      copies, but plain subscribers, members or gateways older than 0.7 and all groups of a compacted topic get them too.</p>
+      copies, but plain subscribers and all groups of a compacted topic get them too.</p>
   </section>`;
 
 function Partitions({ group }) {

@@ -72,9 +72,9 @@ wire_code! {
         CANCEL_MOVE = 22,
         /// Let the balancer change a partition that was placed by hand.
         UNPIN = 23,
-        /// Keep a broker whose removal is not complete. Needs feature level 4.
+        /// Keep a broker whose removal is not complete.
         CANCEL_REMOVAL = 24,
-        /// Refuse publishers, consumer groups and new topics. Needs feature level 4.
+        /// Refuse publishers, consumer groups and new topics.
         FENCE = 25,
         /// Accept them again.
         LIFT_FENCE = 26,

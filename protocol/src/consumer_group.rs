@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounded::{Bounded, Text};
 use crate::error_code::ErrorCode;
 use crate::ids::{Generation, MemberId, Offset, PartitionId, ProducerEpoch, Term, TopicId};
-use crate::leases::LentRecord;
+use crate::leases::LeasedRecord;
 use crate::message::{bodies, messages};
 
 /// Parameters of a GROUP stream.
@@ -184,13 +184,13 @@ pub struct Claim {
 /// The broker leases records of a work queue. A Records frame with their batches follows. A batch
 /// that the broker cannot divide also holds records that are not leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lend {
+pub struct LeaseGrant {
     /// Number of the assignment.
     pub assignment: u32,
     /// The first record.
     pub from: Offset,
     /// The records, as ranges from `from` on; see [`offset_runs`].
-    pub lent: Bounded<(u32, u32), 4096>,
+    pub leased: Bounded<(u32, u32), 4096>,
     /// Those of the records that were delivered before, with the number of failed attempts.
     pub failed: Bounded<(Offset, u32), 1024>,
 }
@@ -219,7 +219,7 @@ pub struct AssignDetails {
     pub failed: Bounded<(Offset, u32), 1024>,
 }
 
-/// Records of the [`Assign`] or [`Lend`] that follows which a member may have had when it crashed.
+/// Records of the [`Assign`] or [`LeaseGrant`] that follows which a member may have had when it crashed.
 /// The member announces each of them with [`Announce`], so that the next crash counts for the right
 /// record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,7 +241,7 @@ pub struct Announce {
     /// Chosen by the member; the answer repeats it.
     pub request: u64,
     /// The number of the assignment, and the record. None: there is no such record.
-    pub record: Option<(u32, LentRecord)>,
+    pub record: Option<(u32, LeasedRecord)>,
 }
 
 /// How many records of a work queue a member may have at once. Replaces the earlier demand.
@@ -256,7 +256,7 @@ pub struct Demand {
     pub standby: bool,
 }
 
-/// A [`Demand`] for a batch. The broker answers with a [`Settled`] after the last [`Lend`] of the
+/// A [`Demand`] for a batch. The broker answers with a [`Settled`] after the last [`LeaseGrant`] of the
 /// records that wait now. Until then it leases one record of each key. A later frame of this kind
 /// replaces an unanswered one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -277,7 +277,7 @@ messages! {
     Settle: SETTLE v 1,
     Settled: SETTLED v 1,
     Claim: CLAIM v 1,
-    Lend: LEND v 1,
+    LeaseGrant: LEASE_GRANT v 1,
     Missed: MISSED v 1,
     AssignTerm: ASSIGN_TERM v 1,
     AssignDetails: ASSIGN_DETAILS v 1,

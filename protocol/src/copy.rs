@@ -74,7 +74,7 @@ pub struct ListedCopy {
     pub read_only: bool,
 }
 
-/// Asks to store up to when read-only copies are complete. Needs feature level 4.
+/// Asks to store up to when read-only copies are complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkCopies {
     /// Ids of the copies. Those that were promoted or deleted are ignored.
@@ -93,7 +93,7 @@ pub struct CopyMark {
     pub mirrored_from: Option<ClusterId>,
 }
 
-/// A tagged field of the replies that describe copies. Brokers send it from feature level 4 on.
+/// A tagged field of the replies that describe copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyMarks {
     /// The marks of the copies in the reply, by their ids. A copy that was never complete has none.

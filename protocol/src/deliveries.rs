@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounded::{Bounded, Text};
 use crate::ids::{MemberId, Offset};
-use crate::leases::{AnswerLeases, LOANS_MAX, LeasesAnswered, LentRecord};
+use crate::leases::{AnswerLeases, LEASES_MAX, LeasedRecord, LeasesAnswered};
 use crate::message::{bodies, messages};
 use crate::wire_code::wire_code;
 
@@ -43,16 +43,16 @@ pub struct DeliveryNumbers {
     /// Number of the assignment.
     pub assignment: u32,
     /// Each record with the number of its delivery.
-    pub records: Bounded<(Offset, u64), LOANS_MAX>,
+    pub records: Bounded<(Offset, u64), LEASES_MAX>,
     /// The member has reported all current deliveries up to this number.
     pub last: u64,
 }
 
-/// Comes before a `LoansAnswered`, for the member's circuit breaker.
+/// Comes before a `LeaseNotice`, for the member's circuit breaker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptsFailed {
     /// The records whose handlers have failed without asking for a delay.
-    pub records: Bounded<LentRecord, 128>,
+    pub records: Bounded<LeasedRecord, 128>,
 }
 
 /// The process that handles records which a gateway passes on.
@@ -115,7 +115,7 @@ pub struct AnswerDeliveries {
     /// The answers.
     pub leases: AnswerLeases,
     /// Records with the numbers of their deliveries, which replace that in `member`.
-    pub numbers: Bounded<(Offset, u64), LOANS_MAX>,
+    pub numbers: Bounded<(Offset, u64), LEASES_MAX>,
     /// For the records in `held`.
     pub mode: HoldMode,
     /// The process that gets the records in `held`.
@@ -128,7 +128,7 @@ pub struct DeliveriesAnswered {
     /// The results of the answers.
     pub leases: LeasesAnswered,
     /// Those of the lost records that the log has as done or parked.
-    pub finished: Bounded<Offset, LOANS_MAX>,
+    pub finished: Bounded<Offset, LEASES_MAX>,
 }
 
 messages! {

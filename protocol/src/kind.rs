@@ -91,9 +91,9 @@ wire_code! {
         /// The records of a work queue that are leased to the member.
         CLAIM = 0x58,
         /// Records of a work queue that the member gets.
-        LEND = 0x59,
+        LEASE_GRANT = 0x59,
         /// Another process has answered for records that are leased to the member.
-        LOANS_ANSWERED = 0x5A,
+        LEASE_NOTICE = 0x5A,
         /// Records of a work queue were removed before a member got them.
         MISSED = 0x5B,
         /// The term of the leader that sends the next assignment.

@@ -95,8 +95,8 @@ pub use cluster::{
 };
 pub use consumer_group::{
     Announce, Assign, AssignDetails, AssignTerm, Claim, Demand, FailedRecord, Fetch, GroupJoin,
-    GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed, Recall,
-    Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
+    GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, LeaseGrant, Missed,
+    Recall, Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
 };
 pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
 pub use copy::{
@@ -156,8 +156,7 @@ pub use join::{
 };
 pub use kind::{Kind, Limits};
 pub use leases::{
-    AnswerLeases, FailedLoan, LOANS_MAX, LeasesAnswered, LentRecord, LoansAnswered, LoansSettled,
-    SettleLoans,
+    AnswerLeases, FailedLease, LEASES_MAX, LeaseNotice, LeasedRecord, LeasesAnswered, LeasesSettled,
 };
 pub use message::{Body, DecodeError, Message};
 pub use name::{NameError, TopicName};

@@ -113,7 +113,7 @@ impl PublishHeader {
     pub const VERSION: u16 = 1;
 
     /// `expect_offset` is about the key of the batch, which has one record. Only for compacted
-    /// topics, from feature level 2 on.
+    /// topics.
     pub const EXPECT_NEWEST: u8 = 1;
     /// The key has no record, or its newest record is a tombstone.
     pub const NO_RECORD: Offset = Offset::new(u64::MAX - 1);

@@ -30,7 +30,6 @@ const VERSION: u16 = 1;
 /// The fields before the membership and the state.
 const FIXED_LEN: usize = 80;
 /// Largest file that is read. The largest states of a partition and of the metadata are smaller.
-/// Version 0.4 reads and writes at most 64 MiB.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 /// Leaves space for the fixed fields and the checksum, so that no file is written that is too long
 /// to be read.

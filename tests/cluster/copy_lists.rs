@@ -27,7 +27,7 @@ async fn copies_and_groups_are_listed_beyond_one_page() {
     let listed = copies.list().await.unwrap().into_iter();
     let ids: Vec<_> = listed.map(|copy| copy.id).collect();
     copies.mark(&ids, CopyMark::new(7, None)).await.unwrap();
-    let marks = copies.list_with_marks().await.unwrap().marks.unwrap();
+    let marks = copies.list_with_marks().await.unwrap().marks;
     assert_eq!(marks.len(), 1_001);
 
     for name in names(201) {

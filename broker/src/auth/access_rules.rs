@@ -13,8 +13,7 @@ use crate::auth::permission::permits;
 pub const ACCESS_RULES_MAX: usize = 1_000;
 /// The wildcard, allowed at the end of a name.
 pub(super) const ANY: char = '*';
-/// The prefix of `on` in a rule about consumer group names. No topic name has it. Needs feature
-/// level 3.
+/// The prefix of `on` in a rule about consumer group names. No topic name has it.
 pub(crate) const GROUP_PREFIX: &str = "group:";
 
 /// One rule.

@@ -11,7 +11,7 @@ const HEADER: &str =
 /// The content of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KnownMembers {
-    /// `None` below feature level 3.
+    /// `None` until the cluster has one.
     pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) peers: Vec<PeerSeed>,
 }

@@ -35,8 +35,7 @@
 //! within the limit.
 //!
 //! If a checkpoint is too large all the same, the replica logs an error, keeps its segments and
-//! continues (`replay_passes_a_state_that_fits_into_no_checkpoint`). Version 0.4 cannot read a
-//! checkpoint above 64 MiB, and could not have written it.
+//! continues (`replay_passes_a_state_that_fits_into_no_checkpoint`).
 
 use bytes::Bytes;
 use quorate_protocol::{

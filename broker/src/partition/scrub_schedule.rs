@@ -4,7 +4,7 @@
 //! begins where the scrubber stood, so that a broker that restarts often reads everything too.
 //!
 //! The file has the line `REPLICA - FILE` for that position, and `REPLICA - - damaged` for each
-//! replica with confirmed damage. Version 0.7 has a time in the second field, and ignores a fourth.
+//! replica with confirmed damage. A stored file may have a time in the second field.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

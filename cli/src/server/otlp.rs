@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use std::{io, mem};
 
+use hyper::Request;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::response::Parts;
-use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use quorate_broker::metrics::{Span, SpanSink};
 use quorate_net::{DialFailure, NameDialer};

@@ -11,7 +11,7 @@ use crate::estate::{Cluster, Estate, FILLER};
 /// Whether each copy has been marked as complete, in the order of their names.
 async fn marked(cluster: &Cluster) -> Vec<bool> {
     let listed = cluster.client.copies().list_with_marks().await.unwrap();
-    let marks = listed.marks.unwrap();
+    let marks = listed.marks;
     let copies = listed.copies.iter();
     copies.map(|copy| marks.contains_key(&copy.id)).collect()
 }

@@ -208,8 +208,8 @@ fn job_body(request: ClientRequest, walk: TopicId) -> Option<Bytes> {
         }
         .to_bytes(),
         ClientRequest::AnswerDeliveries(mut r, _) => {
-            r.leases.answers.group = name;
-            r.leases.answers.topic = walk;
+            r.leases.group = name;
+            r.leases.topic = walk;
             r.mode = HoldMode::TAKE;
             r.to_bytes()
         }
@@ -226,11 +226,6 @@ fn job_body(request: ClientRequest, walk: TopicId) -> Option<Bytes> {
 
 fn group_body(way: Way, request: ClientRequest, walk: TopicId) -> Option<Bytes> {
     let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
-    let answers = |empty| SettleLoans {
-        group: name.clone(),
-        topic: walk,
-        ..empty
-    };
     let setting = |name, value| GroupSetting {
         name: Text::clipped(name),
         value: Text::clipped(value),
@@ -273,7 +268,8 @@ fn group_body(way: Way, request: ClientRequest, walk: TopicId) -> Option<Bytes> 
         }
         .to_bytes(),
         ClientRequest::AnswerLeases(r, _) => AnswerLeases {
-            answers: answers(r.answers.clone()),
+            group: name,
+            topic: walk,
             ..r
         }
         .to_bytes(),

@@ -37,8 +37,7 @@ const SERIES_MAX: usize = 4;
 const READS_MAX: usize = 16;
 
 impl BackupWriter {
-    /// Merges small files if enough have been added. From the first merge on, version 0.3 cannot
-    /// read the backup.
+    /// Merges small files if enough have been added.
     ///
     /// # Errors
     /// The store cannot be read or written. The backup stays valid.

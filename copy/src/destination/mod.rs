@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::Client;
 use quorate::copy::{CopyMark, GroupDefinition, TopicDefinition};
-use quorate_protocol::{ErrorCode, Offset, TopicId};
+use quorate_protocol::{Offset, TopicId};
 
 use crate::error::{Error, Result};
 use crate::point::{
@@ -269,24 +269,13 @@ impl TargetCluster {
     }
 
     /// Stores that restored copies have the records and positions of their source at this time of
-    /// the source's cluster. A cluster below feature level 4 stores nothing.
+    /// the source's cluster.
     ///
     /// # Errors
     /// The cluster does not answer.
     pub async fn mark_complete(&self, copies: &[TopicId], until_us: u64) -> Result<()> {
-        let too_old = [
-            ErrorCode::FEATURE_NOT_FINALIZED,
-            ErrorCode::UNSUPPORTED_VERSION,
-        ];
-        match self
-            .client
-            .copies()
-            .mark(copies, CopyMark::new(until_us, None))
-            .await
-        {
-            Err(error) if !too_old.contains(&error.code()) => Err(error.into()),
-            _ => Ok(()),
-        }
+        let mark = CopyMark::new(until_us, None);
+        Ok(self.client.copies().mark(copies, mark).await?)
     }
 
     /// Lets clients publish to a copy. Returns the ends of its partitions.

@@ -334,15 +334,9 @@ impl Mirror {
         }
         let mut complete = self.copy_positions(&point, positions, &mut result).await;
         complete.retain(|source, _| !unfinished.contains(source));
-        if target.marks.is_some() {
-            let copies: Vec<_> = complete.into_values().collect();
-            self.route
-                .target
-                .client()
-                .copies()
-                .mark(&copies, mark)
-                .await?;
-        }
+        let copies: Vec<_> = complete.into_values().collect();
+        let target = self.route.target.client().copies();
+        target.mark(&copies, mark).await?;
         Ok(result)
     }
 

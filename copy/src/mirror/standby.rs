@@ -18,8 +18,7 @@ pub(super) struct ClusterTopics {
     has_unnamed: bool,
     pub(super) definitions: BTreeMap<String, TopicDefinition>,
     pub(super) copies: BTreeMap<String, CopyOf>,
-    /// `None` below feature level 4.
-    pub(super) marks: Option<BTreeMap<TopicId, CopyMark>>,
+    marks: BTreeMap<TopicId, CopyMark>,
     fenced: bool,
 }
 
@@ -44,7 +43,7 @@ pub(super) struct Pairing {
     /// The operator has said that the target is the standby.
     pub(super) adopts: bool,
     /// The ids of the target's copies from the source, if the target was its standby in the last
-    /// round. Without marks, nothing else relates a copy to a source whose topic was deleted.
+    /// round. Nothing else relates a copy without a mark to a source whose topic was deleted.
     known: Option<BTreeSet<TopicId>>,
 }
 
@@ -122,7 +121,7 @@ impl ClusterTopics {
 
     /// Whether one of this cluster's copies came from `origin`.
     fn is_from(&self, copy: &CopyOf, origin: &Self) -> bool {
-        let mark = self.marks.as_ref().and_then(|marks| marks.get(&copy.id));
+        let mark = self.marks.get(&copy.id);
         let cluster = mark.and_then(|mark| mark.mirrored_from);
         origin.names.contains_key(&copy.source) || (cluster.is_some() && cluster == origin.id)
     }
@@ -175,10 +174,10 @@ impl Pairing {
                 return Err(NoStandby::OtherTopics(target.names.values().min().cloned()));
             }
         }
-        let promoted = target.copies.values().find(|copy| {
-            let may_be_own = is_own(copy) || target.marks.is_none();
-            !copy.read_only && may_be_own && self.chooses(&copy.name)
-        });
+        let promoted = target
+            .copies
+            .values()
+            .find(|copy| !copy.read_only && is_own(copy) && self.chooses(&copy.name));
         let standby = match promoted {
             Some(copy) if !target.fenced => Standby::PartlyPromoted(copy.name.clone()),
             _ if source.is_empty() && target.is_empty() => {
@@ -262,13 +261,14 @@ mod tests {
             id: Some(ClusterId::new(id)),
             ..ClusterTopics::default()
         };
-        let marks = cluster.marks.insert(BTreeMap::new());
         for topic in topics.split_whitespace() {
             let name = topic[..1].to_lowercase();
             let id_in = |cluster| TopicId::new(cluster + u128::from(name.as_bytes()[0] - b'a'));
             cluster.names.insert(id_in(id), name.clone());
             if topic != name {
-                marks.insert(id_in(id), CopyMark::new(1, Some(ClusterId::new(origin))));
+                cluster
+                    .marks
+                    .insert(id_in(id), CopyMark::new(1, Some(ClusterId::new(origin))));
                 let copy = CopyOf {
                     name: name.clone(),
                     id: id_in(id),
@@ -373,7 +373,7 @@ mod tests {
     fn standby_without_marks_is_known_by_the_ids_of_topics() {
         let check = |pairing: &mut Pairing, source, target| {
             let (source, mut target) = pair(source, target);
-            target.marks = None;
+            target.marks.clear();
             pairing.check(&source, &target)
         };
         let mut running = Pairing::default();
@@ -381,7 +381,5 @@ mod tests {
         assert_eq!(check(&mut running, "", "A"), Ok(Standby::Passive));
         check(&mut running, "", "A!").unwrap_err();
         check(&mut Pairing::default(), "", "A").unwrap_err();
-        let partly = check(&mut Pairing::default(), "b", "A! B");
-        assert_eq!(partly, Ok(Standby::PartlyPromoted("a".to_owned())));
     }
 }

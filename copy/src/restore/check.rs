@@ -78,7 +78,7 @@ impl RestorePlan {
             }
             topic.promoted = match copy {
                 Some(copy) if *partitions as usize >= topic.point.partitions.len() => {
-                    let mark = listed.marks.as_ref().and_then(|marks| marks.get(&copy.id));
+                    let mark = listed.marks.get(&copy.id);
                     was_restored(target, topic, copy, mark).await?
                 }
                 _ => false,

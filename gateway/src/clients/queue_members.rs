@@ -325,8 +325,8 @@ impl QueueMembers {
                         return true;
                     };
 
-                    // Below feature level 3 the member keeps the leases of the records that it has
-                    // returned.
+                    // A record whose lease has not moved to the brokers would be lost with the
+                    // member.
                     let has_records = group.as_ref().is_some_and(|group| group.in_flight() > 0);
                     let hold = if has_records {
                         key.hold

@@ -1,8 +1,8 @@
 //! The `id` of a server-sent event, which a reader sends back to resume.
 //!
 //! `0:3735928559,0:42,1:17` has the hash of the topic's id, then the next offset of each partition.
-//! The hash is written like a position that the following entry overrides, so that a gateway of
-//! version 0.2 accepts the id too. Ids from that version have no hash.
+//! The hash is written like a position that the following entry overrides. A stored id may have no
+//! hash.
 
 use std::fmt;
 

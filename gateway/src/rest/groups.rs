@@ -294,8 +294,8 @@ pub(super) struct RecordsToRedrive {
     dry_run: Option<bool>,
 }
 
-/// Brokers of version 0.2 do not authorize callers, so the permissions for the topics are also
-/// checked here.
+/// A dry run publishes nothing that a broker could refuse, so the permissions for the topics are
+/// also checked here.
 async fn redrive_letters(
     app: &App,
     caller: &Caller,

@@ -40,7 +40,7 @@ struct ClientConnectionView {
     sent_bytes_per_second: u64,
     /// The cause of its longest waits, such as `quota` or `disk`; `null` if none is unusual.
     waits_for: Option<String>,
-    /// The mean of those waits, within the measured second. `null` at a broker of version 0.8 too.
+    /// The mean of those waits, within the measured second.
     mean_wait_us: Option<u64>,
 }
 

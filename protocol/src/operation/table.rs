@@ -56,7 +56,7 @@ operations! {
             Change, ManageGroup, "group.alter", |r| Resource::group(&r.name);
         /// Answers for records of a work queue, and leases that outlast their member.
         ANSWER_LEASES = 30: AnswerLeases(leases::AnswerLeases) -> leases::LeasesAnswered,
-            Write, Subscribe, "settle_loans", |r| receipts(&r.answers);
+            Write, Subscribe, "settle_loans", |r| receipts(r);
         /// The topics, which of their partitions the broker leads, and whether a consumer group has
         /// positions there.
         SURVEY_GROUP = 31: SurveyGroup(group_admin::SurveyGroup) -> group_admin::GroupSurvey,
@@ -216,7 +216,7 @@ operations! {
             Change, ManageGroup, "group.replay", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// As `ANSWER_LEASES`, for several deliveries, and with the worker that gets the leases.
         ANSWER_DELIVERIES = 156: AnswerDeliveries(deliveries::AnswerDeliveries) -> deliveries::DeliveriesAnswered,
-            Write, Subscribe, "settle_loans", |r| receipts(&r.leases.answers);
+            Write, Subscribe, "settle_loans", |r| receipts(&r.leases);
         /// Give the members of a consumer group no further records.
         PAUSE_GROUP = 157: PauseGroup(group_control::PauseGroup) -> group_control::MetadataEpoch,
             Change, ManageGroup, "group.pause", |r| Resource::group(&r.name);
@@ -319,6 +319,6 @@ fn only_topic(topics: &[Text<128>]) -> Resource<'_> {
     }
 }
 
-fn receipts(answers: &leases::SettleLoans) -> Resource<'_> {
+fn receipts(answers: &leases::AnswerLeases) -> Resource<'_> {
     Resource::group(&answers.group).in_topic_with_id(answers.topic)
 }

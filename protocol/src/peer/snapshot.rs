@@ -35,7 +35,7 @@ wire_code! {
         KEYS = 4,
         /// Compacted records. `base` is the first offset, `last` the number of the pass.
         PART = 5,
-        /// The offset from which on message ids are in tables. From feature level 3 on.
+        /// The offset from which on message ids are in tables.
         ID_START = 6,
         /// A table of message ids. `base` is its first offset, `last` the one after its last.
         ID_TABLE = 7,

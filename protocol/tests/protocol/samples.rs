@@ -592,7 +592,7 @@ structs! {
     Settle { request assignment from settled failed returned release }
     FailedRecord { offset attempts aside delay_ms reason }
     Claim { assignment from held }
-    Lend { assignment from lent failed }
+    LeaseGrant { assignment from leased failed }
     Settled { request code }
     ListGroups { name }
     GroupList { groups }
@@ -617,11 +617,10 @@ structs! {
     ParkedRecord { at offset failure }
     DropParked { name at offsets dry_run }
     MovedPosition { topic partition from to }
-    LentRecord { offset attempt }
-    FailedLoan { record reject delay_ms reason }
-    SettleLoans { group member topic partition done failed extended }
-    LoansSettled { decided lost }
-    LoansAnswered { assignment passed failed extended }
+    LeasedRecord { offset attempt }
+    FailedLease { record reject delay_ms reason }
+    LeasesSettled { decided lost }
+    LeaseNotice { assignment passed failed extended }
     Missed { assignment from to }
     AssignTerm { term }
     Inherited { settings withholds_dead_letters }
@@ -675,7 +674,7 @@ structs! {
     RemovedJobs { delayed parked incomplete }
     CheckGrowth { topics partitions replicas replicas_on_disk groups }
     MoveCounts { repeated skipped forgotten_parked forgotten_delayed skipped_may_be_delayed upper_bounds }
-    AnswerLeases { answers held hold_ms park }
+    AnswerLeases { group member topic partition done failed extended held hold_ms park }
     LeasesAnswered { settled topic dead_letter generation to_copy }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
         expects purpose feature_level_min feature_level_max now }
@@ -796,8 +795,8 @@ wire_types! {
         Settle: "settle",
         Settled: "settled",
         Claim: "claim",
-        Lend: "lend",
-        LoansAnswered: "loans_answered",
+        LeaseGrant: "lease_grant",
+        LeaseNotice: "lease_notice",
         Missed: "missed",
         AssignTerm: "assign_term",
         Inherited: "inherited",
@@ -984,8 +983,7 @@ wire_types! {
         CheckGrowth: "check_growth",
         AnswerDeliveries: "answer_deliveries",
         DeliveriesAnswered: "deliveries_answered",
-        SettleLoans: "settle_loans",
-        LoansSettled: "loans_settled",
+        LeasesSettled: "leases_settled",
         AnswerLeases: "answer_leases",
         LeasesAnswered: "leases_answered",
         PeerForward: "peer_forward",

@@ -300,7 +300,7 @@ class Admin:
         """Publishes the dead letters of a group to the topics that they came from, each once.
 
         Returns their number. Other groups skip the copies. Subscribers get them, and so do
-        members with a client of version 0.6 or older, and groups of a compacted topic.
+        groups of a compacted topic.
         """
         function = quick.quorate_group_redrive_dead_letters
         return await self._count(function, text(group, "group"), flag(dry_run, "dry_run"))

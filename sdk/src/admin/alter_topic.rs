@@ -50,10 +50,9 @@ impl Admin {
 /// Changes a topic when awaited.
 ///
 /// Waits until the metadata leader has committed the change. Replicas are copied or removed
-/// afterwards. Fails if a value is not valid, the topic does not exist, this client is not
-/// authorized, or the cluster still has the feature level of an earlier version. If no answer comes
-/// within `client.request_timeout_ms`, the outcome of the error is `Unknown`. If the future is
-/// dropped, the topic may still be changed.
+/// afterwards. Fails if a value is not valid, the topic does not exist, or this client is not
+/// authorized. If no answer comes within `client.request_timeout_ms`, the outcome of the error is
+/// `Unknown`. If the future is dropped, the topic may still be changed.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct AlterTopic {

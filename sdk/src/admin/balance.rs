@@ -170,8 +170,7 @@ impl Admin {
     /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// The metadata has no leader, this client lacks the right `monitor`, or the cluster still has
-    /// the feature level of an earlier version.
+    /// The metadata has no leader, or this client lacks the right `monitor`.
     pub async fn balance(&self) -> Result<BalanceReport> {
         self.show_balance(ShowBalance { dry_run: false }).await
     }
@@ -211,9 +210,8 @@ impl Admin {
 
 /// Changes settings of the balancer when awaited, and returns all of them.
 ///
-/// Fails if a value is not valid, if this client is not an administrator, or if the cluster still
-/// has the feature level of an earlier version. If no answer comes within
-/// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+/// Fails if a value is not valid, or if this client is not an administrator. If no answer comes
+/// within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
 ///
 /// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]

@@ -133,7 +133,7 @@ pub struct BrokerStatus {
     /// How many partitions it has a replica of.
     pub replicas: u32,
     /// While it is starting: how many of its `replicas` it has opened. It listens for clients after
-    /// the last one. Always `None` below feature level 7.
+    /// the last one.
     pub opened_replicas: Option<u32>,
     /// How far its clock is ahead of the answering broker's clock, in microseconds.
     pub clock_offset_us: i64,
@@ -287,7 +287,6 @@ impl Admin {
 
     /// Keeps a broker whose removal is not complete. The replicas that it still has stay on it, and
     /// those that have moved stay where they are. It fails if the broker has been removed already.
-    /// Needs feature level 4.
     pub fn cancel_removal(&self, broker: BrokerId) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::CANCEL_REMOVAL, broker)
     }
@@ -375,7 +374,7 @@ impl Admin {
     /// because another one takes over. Administrators, readers and mirrors keep working. A broker
     /// obeys once it has the change, and then its [status](Self::cluster_status_at) has the alarm
     /// `fenced`. Writes that it has accepted before may be committed later; `quorate cluster fence`
-    /// waits for them. Needs feature level 4.
+    /// waits for them.
     pub fn fence(&self) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::FENCE, BrokerId::new(0))
     }

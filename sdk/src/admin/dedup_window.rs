@@ -12,7 +12,7 @@ use crate::runtime::timers::Timers;
 impl Admin {
     /// Returns how far back all partitions of a topic remember message ids. That is its
     /// `dedup_window`, unless a cap, storage in memory or a full disk has made it shorter. `None`
-    /// if the leader of a partition does not answer within 1.5 s, or is older than version 0.3.
+    /// if the leader of a partition does not answer within 1.5 s.
     ///
     /// If this future is dropped, the requests are cancelled.
     pub async fn actual_dedup_window(&self, topic: &TopicDescription) -> Option<Duration> {

@@ -89,7 +89,7 @@ impl Admin {
     }
 
     /// Delivers the records from a position on again. Unlike a reset, it gives up nothing: earlier
-    /// records stay waiting, delayed or parked. Needs feature level 6. Await the returned builder.
+    /// records stay waiting, delayed or parked. Await the returned builder.
     pub fn replay_group(&self, name: &str, from: Start) -> ResetGroup {
         ResetGroup {
             is_replay: true,

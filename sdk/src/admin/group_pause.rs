@@ -20,8 +20,8 @@ impl Admin {
     /// If this future is dropped, the change may or may not be made.
     ///
     /// # Errors
-    /// There is no such group, `time` is below 1 ms, the cluster is below feature level 7, or this
-    /// client is not authorized. If no answer comes, the outcome of the error is `Unknown`.
+    /// There is no such group, `time` is below 1 ms, or this client is not authorized. If no answer
+    /// comes, the outcome of the error is `Unknown`.
     pub async fn pause_group(&self, name: &str, time: Option<Duration>) -> Result<()> {
         let request = PauseGroup {
             name: group_name(name)?,

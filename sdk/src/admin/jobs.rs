@@ -196,8 +196,7 @@ pub struct Job {
     pub running_time: Option<Duration>,
     /// How many attempts have begun, including a running one. `None` if that is not stored.
     pub attempts: Option<u32>,
-    /// How many of them have failed. Those that asked for a delay count only below feature level 9,
-    /// and for a parked record.
+    /// How many of them have failed. Those that asked for a delay count only for a parked record.
     pub failures: Option<u32>,
     /// Whether its backoff is over, but retries have used up their share of the time.
     pub waits_for_turn: bool,
@@ -229,8 +228,8 @@ pub struct JobHolder {
 
 impl Admin {
     /// Returns a page of the running, retrying, delayed and parked records of a consumer group,
-    /// oldest first. The result names what it lacks: partitions without a leader after 3 s, with a
-    /// leader before version 0.6, or with one that does not know all their jobs yet.
+    /// oldest first. The result names what it lacks: partitions without a leader after 3 s, or with
+    /// one that does not know all their jobs yet.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -366,8 +365,8 @@ impl Admin {
     /// # Errors
     /// The record is done or not stored
     /// ([`PreconditionFailed`](crate::ErrorKind::PreconditionFailed)), there is no such group or
-    /// partition, the partition has no leader, the cluster is below feature level 6, or this client
-    /// is not authorized. If no answer comes, the outcome of the error is `Unknown`.
+    /// partition, the partition has no leader, or this client is not authorized. If no answer
+    /// comes, the outcome of the error is `Unknown`.
     pub async fn retry_job(&self, name: &str, record: &RecordAddress) -> Result<JobState> {
         Box::pin(self.change_job(rpc::RETRY_JOB, name, record)).await
     }

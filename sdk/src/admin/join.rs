@@ -225,8 +225,8 @@ impl Admin {
 
 /// Creates a join token when awaited.
 ///
-/// Fails if the principal is not valid, if this client is not an administrator, if the broker
-/// issues no certificates, or if the cluster still has the feature level of an earlier version.
+/// Fails if the principal is not valid, if this client is not an administrator, or if the broker
+/// issues no certificates.
 ///
 /// If the future is dropped, the token may be created; it expires.
 #[derive(Debug, Clone)]

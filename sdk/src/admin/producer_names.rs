@@ -76,9 +76,8 @@ impl Admin {
     /// If this future is dropped, the change may or may not be made.
     ///
     /// # Errors
-    /// The principal is not valid, this client is not an administrator, or the cluster is below
-    /// feature level 5. If no answer comes within `client.request_timeout_ms`, the outcome of the
-    /// error is `Unknown`.
+    /// The principal is not valid, or this client is not an administrator. If no answer comes
+    /// within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
     pub async fn delete_producer_names(
         &self,
         principal: Option<&str>,

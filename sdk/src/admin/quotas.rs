@@ -112,8 +112,7 @@ impl Admin {
     /// If this future is dropped, the requests are cancelled.
     ///
     /// # Errors
-    /// No broker answers, or a broker before version 0.4 refuses a client without the right
-    /// `monitor`.
+    /// No broker answers.
     pub async fn quotas(&self) -> Result<QuotaReport> {
         let mut report = self.quota_limits().await?;
         let request = ListQuotas {
@@ -192,9 +191,9 @@ impl QuotaReport {
 /// Creates or changes a quota when awaited, and returns all its limits.
 ///
 /// The rates apply to open streams within a second. Open connections stay, also above a new limit.
-/// Fails if the pattern or a limit is not valid, if the cluster has 1,000 quotas, if this client is
-/// not an administrator, or if the cluster still has the feature level of an earlier version. If no
-/// answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+/// Fails if the pattern or a limit is not valid, if the cluster has 1,000 quotas, or if this client
+/// is not an administrator. If no answer comes within `client.request_timeout_ms`, the outcome of
+/// the error is `Unknown`.
 ///
 /// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]

@@ -97,9 +97,8 @@ impl Admin {
 /// Refuses or accepts certificates when awaited.
 ///
 /// Every broker applies the change within milliseconds; a partitioned broker applies it later.
-/// Fails if there is no such principal, if this client is not an administrator, or if the cluster
-/// still has the feature level of an earlier version. If no answer comes within
-/// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+/// Fails if there is no such principal, or if this client is not an administrator. If no answer
+/// comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
 ///
 /// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]

@@ -101,9 +101,8 @@ impl Admin {
 /// Creates or changes a topic quota when awaited, and returns its limits and its use.
 ///
 /// A limit below the current use deletes and changes nothing. Fails if the pattern or a limit is
-/// not valid, if the cluster has 1,000 topic quotas, if this client is not an administrator, or if
-/// the cluster is below feature level 4. If no answer comes within `client.request_timeout_ms`, the
-/// outcome of the error is `Unknown`.
+/// not valid, if the cluster has 1,000 topic quotas, or if this client is not an administrator. If
+/// no answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
 ///
 /// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]

@@ -18,7 +18,7 @@ pub struct TopicDetails {
     pub actual_dedup_window: Option<Duration>,
     /// What the topic is a copy of; `None` for an ordinary topic.
     pub copy: Option<CopyOf>,
-    /// Up to when that copy is complete; `None` for an ordinary topic, and below feature level 4.
+    /// Up to when that copy is complete; `None` for an ordinary topic.
     pub marks: Option<CopyMarks>,
 }
 

@@ -37,8 +37,8 @@ const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// Opens a [`TopicsSubscription`] when awaited.
 ///
 /// Waits until brokers have accepted the subscription to every partition that matches now, at most
-/// `client.request_timeout_ms`. Fails if an option is invalid, if a topic that is named without `*`
-/// does not exist, or if the brokers are of an earlier version.
+/// `client.request_timeout_ms`. Fails if an option is invalid, or if a topic that is named without
+/// `*` does not exist.
 ///
 /// If the future is dropped, there is no subscription.
 #[derive(Debug, Clone)]

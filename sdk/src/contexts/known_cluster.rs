@@ -1,7 +1,6 @@
 //! The id and the brokers of a cluster, as the `quorate` command has last seen them.
 //!
-//! They have a file of their own: earlier versions refuse a context with an option that they do not
-//! know, and people edit the contexts file while commands run.
+//! They have a file of their own, because people edit the contexts file while commands run.
 
 use std::path::Path;
 

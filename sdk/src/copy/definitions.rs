@@ -69,9 +69,8 @@ pub struct CopyOf {
 pub struct MarkedCopies {
     /// As from [`Copies::list`].
     pub copies: Vec<CopyOf>,
-    /// By the id of the copy; one that was never complete has none. `None` below feature level 4,
-    /// which stores no marks.
-    pub marks: Option<BTreeMap<TopicId, CopyMark>>,
+    /// By the id of the copy; one that was never complete has none.
+    pub marks: BTreeMap<TopicId, CopyMark>,
     /// The cluster is [fenced](Admin::fence).
     pub fenced: bool,
 }
@@ -170,7 +169,7 @@ impl Copies {
                 .await?;
             if let Some(field) = fields.get::<CopyMarks>().map_err(malformed)? {
                 listed.fenced = field.fenced;
-                listed.marks.get_or_insert_default().extend(field.marks);
+                listed.marks.extend(field.marks);
             }
             copies.extend(page.copies.iter().map(CopyOf::listed));
             let has_last = copies

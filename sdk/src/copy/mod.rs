@@ -1,9 +1,6 @@
 //! Copies of topics: what backup, restore and mirror are built on. Reading needs the right
 //! `backup`, and writing an administrator. Not part of the stable interface.
 //!
-//! Reading works at every feature level. Writing needs level 3, and fails with
-//! `FeatureNotFinalized` below it.
-//!
 //! ```no_run
 //! # async fn mirror(source: quorate::Client, target: quorate::Client) -> quorate::Result<()> {
 //! for topic in source.copies().topics().await? {

@@ -113,7 +113,7 @@ impl StoredPartition {
     }
 
     /// As [`Self::state_with_positions`], and the groups whose positions end early because they are
-    /// too large. A broker before 0.5 names none.
+    /// too large.
     ///
     /// The future may be dropped at any time.
     ///

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::{Announce, BrokerId, LentRecord, Offset};
+use quorate_protocol::{Announce, BrokerId, LeasedRecord, Offset};
 
 use crate::group::owned::PartitionKey;
 use crate::group::progress::Suspicion;
@@ -29,7 +29,7 @@ const SPENT_MEMORY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct GuardedRecord {
     pub(super) partition: PartitionKey,
-    pub(super) record: LentRecord,
+    pub(super) record: LeasedRecord,
     /// The broker and its number of the assignment; `None` if it takes no announcement now.
     pub(super) assignment: Option<(BrokerId, u32)>,
     pub(super) suspicion: Suspicion,
@@ -53,7 +53,7 @@ pub(super) struct CrashGuard {
     pub(super) is_shared: bool,
     first_left: u32,
     announced: Option<Announced>,
-    unsent: BTreeMap<BrokerId, Option<(u32, LentRecord)>>,
+    unsent: BTreeMap<BrokerId, Option<(u32, LeasedRecord)>>,
     /// The brokers whose confirmation deliveries wait for, with the number of the request once it
     /// is sent.
     awaited: BTreeMap<BrokerId, Option<u64>>,
@@ -219,7 +219,7 @@ impl CrashGuard {
         }
     }
 
-    fn tell(&mut self, now: Duration, broker: BrokerId, record: Option<(u32, LentRecord)>) {
+    fn tell(&mut self, now: Duration, broker: BrokerId, record: Option<(u32, LeasedRecord)>) {
         if self.is_forwarding {
             return;
         }
@@ -336,7 +336,7 @@ mod tests {
     fn candidate(offset: u64, suspicion: Suspicion) -> GuardedRecord {
         GuardedRecord {
             partition: PartitionKey::default(),
-            record: LentRecord {
+            record: LeasedRecord {
                 offset: Offset::new(offset),
                 attempt: 1,
             },

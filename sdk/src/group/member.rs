@@ -26,9 +26,9 @@ use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Compaction, Demand, End,
     ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
-    Lend, LentRecord, MemberId, MemberName, MemberState, MemberWorker, PartitionId, Ping, Pong,
-    ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term, Text,
-    TopicId, Unassign, WorkerResumed,
+    LeaseGrant, LeasedRecord, MemberId, MemberName, MemberState, MemberWorker, PartitionId, Ping,
+    Pong, ProducerEpoch, Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term,
+    Text, TopicId, Unassign, WorkerResumed,
 };
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -101,20 +101,20 @@ struct Schedule {
     /// The term of the next Assign frame.
     term: Term,
     /// What the next Records frame holds, and when it began to arrive.
-    lend: Option<(Lend, Duration)>,
-    /// What has come before the next Assign or Lend frame.
+    grant: Option<(LeaseGrant, Duration)>,
+    /// What has come before the next Assign or LeaseGrant frame.
     details: Vec<AssignDetails>,
     suspects: Vec<Suspects>,
     backoffs: Vec<Backoffs>,
     compaction: Compaction,
-    /// What has come before the next LoansAnswered frame.
-    failures: Vec<LentRecord>,
+    /// What has come before the next LeaseNotice frame.
+    failures: Vec<LeasedRecord>,
     broker_name: Arc<str>,
     /// The last demand that was sent.
     demand: Option<Demand>,
     /// The state that the broker knows.
     state: MemberState,
-    /// LoansAnswered frames with failed records that the member has not confirmed.
+    /// LeaseNotice frames with failed records that the member has not confirmed.
     unconfirmed: usize,
     /// When to check for long-running and unused records.
     watch_at: Option<Duration>,
@@ -290,7 +290,7 @@ impl MemberStream {
             joined_at: Some(began),
             pings: UnansweredPings::default(),
             term: Term::default(),
-            lend: None,
+            grant: None,
             broker_name: Arc::clone(&stream.name),
             details: Vec::new(),
             suspects: Vec::new(),
@@ -388,7 +388,7 @@ impl MemberStream {
             // The broker may still count these partitions as assigned. It assigns them again only
             // on a new stream.
             if self.assigned.take_expired(self.broker) {
-                if let Some((_, began)) = schedule.lend {
+                if let Some((_, began)) = schedule.grant {
                     self.assigned.note_transfer(self.broker, None, began);
                 }
                 let message = "no heartbeat was answered within group.session_timeout_ms";
@@ -528,7 +528,7 @@ impl MemberStream {
             Kind::RECEIPTS_FAILED => {
                 schedule.failures = frame.decode::<ReceiptsFailed>()?.records.into_vec()
             }
-            Kind::LOANS_ANSWERED => {
+            Kind::LEASE_NOTICE => {
                 let answered = frame.decode()?;
                 self.assigned.take_lease_answers(
                     self.broker,
@@ -542,17 +542,18 @@ impl MemberStream {
                 .assigned
                 .core
                 .report_quota(QuotaLimit::Deliver, &frame.decode()?),
-            Kind::LEND => {
-                schedule.lend = Some((frame.decode()?, self.assigned.core.clock.monotonic()))
+            Kind::LEASE_GRANT => {
+                schedule.grant = Some((frame.decode()?, self.assigned.core.clock.monotonic()))
             }
             Kind::RECORDS => {
-                // Records that no Lend frame has announced are not leased to this member.
-                if let Some((lend, began)) = schedule.lend.take() {
-                    self.assigned.note_transfer(self.broker, Some(&lend), began);
+                // Records that no LeaseGrant frame has announced are not leased to this member.
+                if let Some((grant, began)) = schedule.grant.take() {
+                    self.assigned
+                        .note_transfer(self.broker, Some(&grant), began);
                     let suspects = take(&mut schedule.suspects);
                     self.assigned.receive_leases(
                         self.broker,
-                        &lend,
+                        &grant,
                         &suspects,
                         frame.body.clone(),
                         &schedule.broker_name,

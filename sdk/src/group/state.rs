@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Assign, BrokerId, ErrorCode, GroupOrder, LentRecord, Offset, Suspects, Term, TopicPatterns,
+    Assign, BrokerId, ErrorCode, GroupOrder, LeasedRecord, Offset, Suspects, Term, TopicPatterns,
 };
 use tokio::sync::watch;
 
@@ -223,7 +223,7 @@ impl AssignedState {
         match answer {
             Answer::Done | Answer::Reject { .. } => self.breaker.succeeded(),
             Answer::Retry { delay: None, .. } => {
-                let record = LentRecord {
+                let record = LeasedRecord {
                     offset: delivered.record.offset,
                     attempt: delivered.attempt,
                 };
@@ -239,7 +239,7 @@ impl AssignedState {
     }
 
     /// Passes the failure of a handler to the circuit breaker.
-    pub(super) fn note_failure(&mut self, key: PartitionKey, record: LentRecord, now: Duration) {
+    pub(super) fn note_failure(&mut self, key: PartitionKey, record: LeasedRecord, now: Duration) {
         let is_cheap = record.attempt == 1 && self.rules.attempts_max != 1;
         if self.breaker.failed(now, (key, record.offset), is_cheap) {
             let _relay = self.log_relay.enter();
@@ -347,7 +347,7 @@ impl AssignedState {
         let owned = self.partitions.get(&partition)?;
         Some(GuardedRecord {
             partition,
-            record: LentRecord { offset, attempt },
+            record: LeasedRecord { offset, attempt },
             assignment: owned.progress.number.map(|number| (owned.broker, number)),
             suspicion: owned.progress.suspicion(offset),
         })

@@ -9,8 +9,7 @@ use crate::producer::message_limit::fits;
 const BATCH_BYTES_MIN: usize = 4 << 10;
 /// Brokers neither filter a larger compressed batch nor cut it for a work queue.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Credit, and the memory of gateways up to version 0.5, count stored bytes. This bounds how much
-/// more a reader can come to hold.
+/// Credit counts stored bytes. This bounds how much more a reader can come to hold.
 const RATIO_MAX: usize = 16;
 /// How many batches are not tried after one that was not worth it.
 const SKIPPED_BATCHES: u32 = 64;

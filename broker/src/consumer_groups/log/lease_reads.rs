@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use bytes::{Bytes, BytesMut};
 use quorate_net::memory::{Holder, MemoryPermit};
 use quorate_protocol::{
-    Bounded, Lend, Message, Offset, RecordBatch, offset_runs, records, records_header,
+    Bounded, LeaseGrant, Message, Offset, RecordBatch, offset_runs, records, records_header,
 };
 
 use crate::consumer_groups::strategy::events::{KeyHash, KeysRead, Lease, LeaseResult};
@@ -164,15 +164,15 @@ fn frames(
         .records
         .iter()
         .map(|(from, to)| (from, to.min(leased.to)));
-    let lend = Lend {
+    let grant = LeaseGrant {
         assignment: lease.assignment,
         from,
-        lent: Bounded::clipped(offset_runs(from, sent, usize::MAX)),
+        leased: Bounded::clipped(offset_runs(from, sent, usize::MAX)),
         failed: Bounded::clipped(lease.failed.iter().copied()),
     };
     let header = records_header(u32::try_from(leased.bytes).unwrap_or(u32::MAX));
     let mut pieces: Vec<Bytes> = lease.suspects.iter().map(Message::to_frame).collect();
-    pieces.extend([lend.to_frame(), Bytes::copy_from_slice(&header)]);
+    pieces.extend([grant.to_frame(), Bytes::copy_from_slice(&header)]);
     // Many small batches would fill the queue of the member's stream.
     match leased.batches.len() {
         0..=8 => pieces.extend(leased.batches.iter().cloned()),

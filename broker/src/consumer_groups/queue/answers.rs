@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::internal::{micros, millis};
 use quorate_protocol::{
-    Bounded, FailedLoan, FailedRecord, HoldMode, LentRecord, MemberId, Offset, RangeSet, Settle,
+    Bounded, FailedLease, FailedRecord, HoldMode, LeasedRecord, MemberId, Offset, RangeSet, Settle,
     delivery_number, offset_runs,
 };
 
@@ -65,7 +65,7 @@ impl WorkQueue {
         partition.requests.push((NO_STREAM, request));
         self.changed.insert(key);
 
-        let is_failure = |answer: &&FailedLoan| {
+        let is_failure = |answer: &&FailedLease| {
             !answer.reject
                 && answer.delay_ms.is_none()
                 && valid
@@ -114,19 +114,19 @@ impl WorkQueue {
         let mut checked = numbered
             .chain(failed)
             .chain(&answers.extended)
-            .chain(&wanted.held);
+            .chain(&wanted.answers.held);
         if checked.any(|record| partition.awaits_claim(id, record.offset)) {
             return None;
         }
 
-        let is_unclaimed = |record: &LentRecord| partition.may_be_claimed(id, record.offset);
-        if wanted.mode != HoldMode::RESUME && wanted.held.iter().any(is_unclaimed) {
+        let is_unclaimed = |record: &LeasedRecord| partition.may_be_claimed(id, record.offset);
+        if wanted.mode != HoldMode::RESUME && wanted.answers.held.iter().any(is_unclaimed) {
             return None;
         }
 
         let mut valid = ValidAnswers::default();
         let mut unused = UnusedAnswers::default();
-        let mut holds = |record: &LentRecord| {
+        let mut holds = |record: &LeasedRecord| {
             let holds = partition.is_current(id, wanted.id_of(record), record);
             unused.lost.extend((!holds).then_some(record.offset));
             holds
@@ -141,7 +141,7 @@ impl WorkQueue {
             }
         }
 
-        let held = wanted.held.iter().filter(|record| holds(record));
+        let held = wanted.answers.held.iter().filter(|record| holds(record));
         valid.leases = new_leases(partition, id, wanted, held);
 
         let is_assigned = partition
@@ -153,7 +153,7 @@ impl WorkQueue {
             .iter()
             .filter(|record| holds(record))
             .collect();
-        for &LentRecord { offset, .. } in extended {
+        for &LeasedRecord { offset, .. } in extended {
             match partition.leased_delivery(offset) {
                 Some(delivery) if !partition.holds(id, offset) => {
                     valid.leases.push((offset, delivery.clone()))
@@ -247,11 +247,11 @@ fn new_leases<'a>(
     partition: &QueuePartition,
     member: MemberId,
     wanted: &ReceiptAnswers,
-    records: impl Iterator<Item = &'a LentRecord>,
+    records: impl Iterator<Item = &'a LeasedRecord>,
 ) -> Vec<(Offset, StoredDelivery)> {
     let asked = Arc::new(LeaseTerms {
         member,
-        length_ms: millis(wanted.hold),
+        length_ms: millis(wanted.hold()),
         is_timed: matches!(wanted.mode, HoldMode::TAKE | HoldMode::TAKE_SEVERAL),
         has_neighbours: wanted.mode == HoldMode::TAKE_SEVERAL,
         worker: wanted.worker.clone(),

@@ -2,7 +2,7 @@
 //! can take.
 //!
 //! A demand includes the records that the member holds. When some become receipt leases, it is too
-//! high until the member has learnt that from a *notice*: a `LoansAnswered` frame with failed
+//! high until the member has learnt that from a *notice*: a `LeaseNotice` frame with failed
 //! records. So their capacity is *withheld* until the member confirms the notice, by repeating its
 //! demand, or until a time limit has passed.
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, LOANS_MAX, LentRecord, LoansAnswered, MemberId, Offset, ReceiptsFailed,
+    Bounded, LEASES_MAX, LeaseNotice, LeasedRecord, MemberId, Offset, ReceiptsFailed,
 };
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::strategy::events::{Action, PartitionKey};
 
-/// Maximum failed records in one `LoansAnswered` frame.
+/// Maximum failed records in one `LeaseNotice` frame.
 const FAILED_MAX: usize = 128;
 /// How long capacity is withheld from a member that confirms no notice: more than a round trip on a
 /// long link. Its demand may not change, so the broker cannot wait for a new one.
@@ -23,7 +23,7 @@ pub(super) struct HolderNotice {
     /// Unfinished records that it no longer holds. Later ones of their keys have to wait.
     pub(super) gone: Vec<Offset>,
     /// Those of both whose handlers have failed without asking for a delay.
-    pub(super) failures: Vec<LentRecord>,
+    pub(super) failures: Vec<LeasedRecord>,
     /// Records whose handle timeout starts again.
     pub(super) extended: Vec<Offset>,
     /// Whether it must ask again before it gets records in place of those that are gone.
@@ -44,9 +44,9 @@ impl WorkQueue {
             return;
         };
 
-        let mut passed = notice.passed.chunks(LOANS_MAX);
+        let mut passed = notice.passed.chunks(LEASES_MAX);
         let mut gone = notice.gone.chunks(FAILED_MAX);
-        let mut extended = notice.extended.chunks(LOANS_MAX);
+        let mut extended = notice.extended.chunks(LEASES_MAX);
 
         let withheld = if notice.withholds {
             notice.gone.len()
@@ -69,7 +69,7 @@ impl WorkQueue {
         }
 
         for _ in 0..passed.len().max(gone.len()).max(extended.len()) {
-            let answered = LoansAnswered {
+            let answered = LeaseNotice {
                 assignment: assigned.number,
                 passed: Bounded::clipped(passed.next().into_iter().flatten().copied()),
                 failed: Bounded::clipped(gone.next().into_iter().flatten().copied()),

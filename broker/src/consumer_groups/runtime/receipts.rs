@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_protocol::{
     AnswerDeliveries, Bounded, DeliveriesAnswered, ErrorCode, GroupOrder, HoldMode, LeasesAnswered,
-    LoansSettled, Text, TopicPatterns,
+    LeasesSettled, Text, TopicPatterns,
 };
 use tokio::sync::oneshot;
 
@@ -19,8 +19,8 @@ use crate::partition::cursors::GroupCursor;
 /// Maximum duration of a receipt lease.
 const HOLD_MAX: Duration = Duration::from_secs(7 * 86_400);
 
-fn settled(unused: Option<&UnusedAnswers>) -> LoansSettled {
-    LoansSettled {
+fn settled(unused: Option<&UnusedAnswers>) -> LeasesSettled {
+    LeasesSettled {
         decided: unused.is_some(),
         lost: Bounded::clipped(unused.iter().flat_map(|unused| unused.lost.iter().copied())),
     }
@@ -47,8 +47,7 @@ impl ConsumerGroups {
         }
 
         let wanted = request.leases;
-        let hold = Duration::from_millis(wanted.hold_ms);
-        if hold > HOLD_MAX {
+        if Duration::from_millis(wanted.hold_ms) > HOLD_MAX {
             let detail = format!(
                 "a record is held for at most {} ms, not {}",
                 HOLD_MAX.as_millis(),
@@ -57,7 +56,7 @@ impl ConsumerGroups {
             return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
         }
 
-        let group = self.group(wanted.answers.group.as_str())?;
+        let group = self.group(wanted.group.as_str())?;
         let dead_letter = group.settings.dead_letter.as_str();
         let caller = MemberProfile {
             principal: principal.clone(),
@@ -71,15 +70,14 @@ impl ConsumerGroups {
                 .withholds_dead_letters
         };
         // A group may consume its own dead-letter topic.
-        let parks = wanted.park
-            || dead_letter == topic
-            || (!wanted.answers.failed.is_empty() && withholds());
+        let parks =
+            wanted.park || dead_letter == topic || (!wanted.failed.is_empty() && withholds());
 
         let partition = self
             .shared
             .parts
             .partitions
-            .get(wanted.answers.topic, wanted.answers.partition);
+            .get(wanted.topic, wanted.partition);
         let generation = partition.as_ref().and_then(|partition| {
             partition
                 .cursors()
@@ -89,9 +87,7 @@ impl ConsumerGroups {
         });
 
         let wanted = ReceiptAnswers {
-            answers: wanted.answers,
-            held: wanted.held.to_vec(),
-            hold,
+            answers: wanted,
             mode: request.mode,
             worker: request
                 .worker

@@ -5,10 +5,10 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate_protocol::{
-    DeliveryNumbers, Demand, ErrorCode, Fetch, Generation, HoldMode, LentRecord, LoansAnswered,
-    MemberId, MemberProcess, MemberState, Missed, Offset, PartitionId, ProducerEpoch, RangeSet,
-    ReceiptsFailed, RemoteWorker, SettleLoans, Suspects, Text, TopicId, TopicPatterns,
-    WorkerResumed, delivery_id,
+    AnswerLeases, DeliveryNumbers, Demand, ErrorCode, Fetch, Generation, HoldMode, LeaseNotice,
+    LeasedRecord, MemberId, MemberProcess, MemberState, Missed, Offset, PartitionId, ProducerEpoch,
+    RangeSet, ReceiptsFailed, RemoteWorker, Suspects, Text, TopicId, TopicPatterns, WorkerResumed,
+    delivery_id,
 };
 
 use crate::auth::PrincipalKey;
@@ -91,7 +91,7 @@ pub(crate) enum Action {
     /// Notify a member that another process has answered for its records, using their receipts.
     ReceiptsAnswered {
         stream: StreamNumber,
-        answered: LoansAnswered,
+        answered: LeaseNotice,
     },
     /// Tell a member which of the answers that follow are failures of handlers.
     ReceiptsFailed {
@@ -177,10 +177,7 @@ pub(crate) struct WorkCounts {
 /// Answers that a process gives with receipts instead of a member's stream.
 #[derive(Debug)]
 pub(crate) struct ReceiptAnswers {
-    pub(crate) answers: SettleLoans,
-    /// Records to lease to their receipts for `hold`, even if the member goes away.
-    pub(crate) held: Vec<LentRecord>,
-    pub(crate) hold: Duration,
+    pub(crate) answers: AnswerLeases,
     pub(crate) mode: HoldMode,
     /// The principal and the process that get these leases.
     pub(crate) worker: Option<(Text<256>, RemoteWorker)>,
@@ -190,13 +187,11 @@ pub(crate) struct ReceiptAnswers {
 }
 
 impl ReceiptAnswers {
-    /// Answers that ask for no lease.
+    /// Answers of no remote worker.
     #[cfg(test)]
-    pub(crate) const fn new(answers: SettleLoans, dead_letters: DeadLetterWriter) -> Self {
+    pub(crate) const fn new(answers: AnswerLeases, dead_letters: DeadLetterWriter) -> Self {
         Self {
             answers,
-            held: Vec::new(),
-            hold: Duration::ZERO,
             mode: HoldMode::TAKE,
             worker: None,
             numbers: BTreeMap::new(),
@@ -204,8 +199,13 @@ impl ReceiptAnswers {
         }
     }
 
+    /// For how long the held records are leased to their receipts.
+    pub(crate) const fn hold(&self) -> Duration {
+        Duration::from_millis(self.answers.hold_ms)
+    }
+
     /// The id in the receipt of a record.
-    pub(crate) fn id_of(&self, record: &LentRecord) -> MemberId {
+    pub(crate) fn id_of(&self, record: &LeasedRecord) -> MemberId {
         let member = self.answers.member;
         self.numbers
             .get(&record.offset)

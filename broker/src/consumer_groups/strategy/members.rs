@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::{Announce, ErrorCode, LentRecord, MemberId, Offset, Settle, offset_ranges};
+use quorate_protocol::{
+    Announce, ErrorCode, LeasedRecord, MemberId, Offset, Settle, offset_ranges,
+};
 
 use crate::consumer_groups::strategy::events::{
     Action, JoinRefusal, Joining, PartitionKey, StreamNumber,
@@ -23,7 +25,7 @@ pub(crate) struct Member {
     pub(crate) assignments: BTreeMap<u32, PartitionKey>,
     last_assignment: u32,
     /// The record that it has announced as the only one in progress.
-    running: Option<(PartitionKey, LentRecord)>,
+    running: Option<(PartitionKey, LeasedRecord)>,
     /// Whether it closed its stream cleanly.
     finished: bool,
     /// Whether it reported that its application crashed.
@@ -35,7 +37,7 @@ pub(crate) struct Member {
 pub(crate) struct Crash {
     pub(crate) member: MemberId,
     /// The record that it had announced as the only one in progress.
-    pub(crate) running: Option<(PartitionKey, LentRecord)>,
+    pub(crate) running: Option<(PartitionKey, LeasedRecord)>,
     /// Whether it has lost a worker that does not continue its jobs.
     pub(crate) ends_leases: bool,
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_protocol::internal::{is_backoff, micros, millis, requested_delay_ms};
-use quorate_protocol::{FailedLoan, FailedRecord, GroupSettings, LentRecord, Text, retry_wait};
+use quorate_protocol::{FailedLease, FailedRecord, GroupSettings, LeasedRecord, Text, retry_wait};
 
 use crate::consumer_groups::strategy::events::DeadLetterWriter;
 use crate::partition::cursors::{CursorChange, RetryDelay};
@@ -42,10 +42,10 @@ pub(crate) fn is_last_attempt(settings: &GroupSettings, attempt: u32) -> bool {
 /// first.
 pub(crate) fn after_failure(
     settings: &GroupSettings,
-    failed: &FailedLoan,
+    failed: &FailedLease,
     writer: DeadLetterWriter,
 ) -> Option<FailedRecord> {
-    let LentRecord { offset, attempt } = failed.record;
+    let LeasedRecord { offset, attempt } = failed.record;
     let is_last = failed.reject || is_last_attempt(settings, attempt);
     let is_dead = is_last && !settings.dead_letter.is_empty();
     if is_dead && writer == DeadLetterWriter::Caller {
@@ -79,10 +79,10 @@ pub(crate) fn after_failure(
 /// [`after_failure`] for an attempt that has ended without an answer.
 pub(crate) fn after_silence(
     settings: &GroupSettings,
-    record: LentRecord,
+    record: LeasedRecord,
     reason: &str,
 ) -> FailedRecord {
-    let failed = FailedLoan {
+    let failed = FailedLease {
         record,
         reject: false,
         delay_ms: None,

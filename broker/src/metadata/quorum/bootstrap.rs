@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::{ByteSize, ErrorCode, GroupId};
+use quorate_protocol::{ByteSize, ErrorCode, GroupId, LEVEL_MIN};
 use quorate_storage::{LogConfig, Storage, log_exists};
 use tokio::time::timeout;
 
@@ -216,7 +216,9 @@ async fn close_new_cluster(proposer: &Proposer) -> Result<(), MetadataError> {
         return Ok(());
     }
     // Level 1 does not store access rules.
-    proposer.propose(&Command::RaiseLevel { level: 2 }).await?;
+    proposer
+        .propose(&Command::RaiseLevel { level: LEVEL_MIN })
+        .await?;
     let default = AccessRules::default().rules;
     let close = Command::Access(AccessCommand {
         version: 0,

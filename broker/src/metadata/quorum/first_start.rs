@@ -146,10 +146,6 @@ async fn ask_about_bootstrap(peers: &Peers, broker: BrokerId, refusal: PeerError
     match reply.await.map(|body| PeerBootstrap::from_bytes(&body)) {
         Ok(Ok(reply)) if !reply.has_cluster => PeerAnswer::Empty(reply.brokers.into_vec()),
         Ok(_) => PeerAnswer::Obstacle(format!("it is in a cluster, but {}", refusal.detail)),
-        Err(error) if error.code == ErrorCode::UNKNOWN_FRAME => PeerAnswer::Obstacle(format!(
-            "{}, and its version cannot say whether it is in a cluster",
-            refusal.detail
-        )),
         Err(_) => {
             let states = peers.states();
             let states = states.borrow();

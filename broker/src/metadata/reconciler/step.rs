@@ -9,8 +9,8 @@ use quorate_protocol::ReplicaId;
 
 use crate::replication::{Change, Membership};
 
-/// How often a damaged new replica returns the leadership to an old one. A broker of version 0.4,
-/// or one that lacks the alarm, hands it over again each time, and the move would never end.
+/// How often a damaged new replica returns the leadership to an old one. A broker that lacks the
+/// alarm hands it over again each time, and the move would never end.
 const RETURNS_MAX: u32 = 3;
 
 /// The planned members of a group.

@@ -34,7 +34,7 @@ pub(crate) struct BrokerReport {
     pub(crate) catching_up: bool,
 }
 
-/// What a broker of version 0.4 or later reports in addition.
+/// What a broker reports beside its status.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BrokerFacts {
     pub(crate) certificate_lifetime_s: u64,

@@ -39,7 +39,6 @@ impl Leaders {
             (leader, reply)
         });
         for (leader, reply) in replies.collect::<Vec<_>>() {
-            // Brokers of version 0.1 refuse the request.
             let reply = reply.await.ok();
             if let Some(reply) = reply.and_then(|reply| PeerRangesReply::from_bytes(&reply).ok()) {
                 self.handle_ranges(leader, &reply.ranges);

@@ -378,7 +378,7 @@ impl StatusReporter {
         }
     }
 
-    /// Sends the alarms of this broker if they are due. Brokers of version 0.1 refuse them.
+    /// Sends the alarms of this broker if they are due.
     fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>) {
         let topology = Arc::clone(&self.proposer.directory().applied.topology.borrow());
         let registry = self.leaders.registry();

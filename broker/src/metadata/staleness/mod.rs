@@ -4,8 +4,8 @@
 //! its metadata lacks. A check passes once the broker has applied everything that was committed
 //! when the check began. Hearing the leader of group 0, or being it, is not enough.
 //!
-//! A broker with a hung disk hears that leader too. Below feature level 5, a refusal waits for an
-//! empty command instead of a read index. A broker that fails the check raises `metadata_behind`.
+//! A broker with a hung disk hears that leader too. A broker that fails the check raises
+//! `metadata_behind`.
 
 pub(super) mod checks;
 pub(super) mod read_index;

@@ -5,8 +5,7 @@
 //! Which records are open or parked is never evicted: the leader refuses to store more of them.
 //!
 //! Evicting those would lose an ack. The leader forgets deleted parked records with an ordinary
-//! change that settles them again, which every version applies alike. Replicas of version 0.4 evict
-//! nothing.
+//! change that settles them again, which every version applies alike.
 
 use crate::partition::cursors::CURSORS_MAX;
 

@@ -4,7 +4,7 @@ use quorate_protocol::{HybridTime, StorageMode, TopicSettings};
 use quorate_storage::IdMergeLimits;
 
 /// The largest cap on message ids that a partition keeps in memory alone. A topic with a larger
-/// cap, or with none, writes older ids to files, which needs feature level 3.
+/// cap, or with none, writes older ids to files.
 pub const DEDUP_IDS_MAX: u32 = 131_072;
 
 /// The limits of a deduplication window.

@@ -461,8 +461,7 @@ impl IdWindow {
         self.filed_until.min(self.applied_until)
     }
 
-    /// Whether some ids are in files, or may be on another replica. Only brokers of feature level 3
-    /// store such a state.
+    /// Whether some ids are in files, or may be on another replica.
     pub(crate) fn has_files_part(&self) -> bool {
         (self.limits.uses_files() && self.applied_until > Offset::ZERO)
             || self.needs_files_until() > Offset::ZERO

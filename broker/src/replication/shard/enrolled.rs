@@ -17,7 +17,7 @@
 //! | a change is lost, or a broker restarts | the checksums differ; both sets are emptied, and the leaders send their own heartbeats |
 //! | a shard is stuck | it is silent, because only its own task sends broker heartbeats and replies |
 //!
-//! The sets need feature level 4. A fault causes an election as soon as it would without them.
+//! A fault causes an election as soon as it would without the sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

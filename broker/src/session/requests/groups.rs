@@ -6,7 +6,7 @@ use quorate_protocol::{
     GroupChangeKind, GroupChanged, GroupList, GroupMembers, GroupSet, GroupStatuses, GroupSurvey,
     GroupWork, HoldMode, JobChanged, JobDetails, LeasesAnswered, ListGroupMembers, ListGroups,
     ListJobs, ListParked, MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup,
-    SettleLoans, SurveyGroup, TaggedReply, TopicName,
+    SurveyGroup, TaggedReply, TopicName,
 };
 
 use crate::consumer_groups::JobAction;
@@ -218,7 +218,7 @@ pub(super) async fn change(
 }
 
 /// The name of the topic that the receipts belong to.
-fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, Refusal> {
+fn topic_of_receipts(session: &Session, wanted: &AnswerLeases) -> Result<String, Refusal> {
     let topology = session.service().topology();
     let topic = topology.topic(wanted.topic).ok_or_else(|| {
         let detail = "the topic of these receipts was deleted";
@@ -250,7 +250,7 @@ pub(super) async fn answer_deliveries(
     mut request: AnswerDeliveries,
 ) -> Result<DeliveriesAnswered, Refusal> {
     session.service().metadata().check_fence()?;
-    let topic = topic_of_receipts(session, &request.leases.answers)?;
+    let topic = topic_of_receipts(session, &request.leases)?;
 
     request.worker = request.worker.map(|worker| session.checked_worker(&worker));
     Ok(groups(session)

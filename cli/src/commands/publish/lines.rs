@@ -86,7 +86,7 @@ impl Lines {
         Self::new(LineSource::Stdin(reader))
     }
 
-    const fn new(source: LineSource) -> Self {
+    fn new(source: LineSource) -> Self {
         Self {
             source,
             encoding: Encoding::of(&[]),

@@ -98,7 +98,7 @@ fn copy_lines(described: &DescribeOutput) -> Vec<(&'static str, String)> {
     let until = match (&details.complete_until, details.was_complete) {
         (Some(time), _) => time.as_str(),
         (None, Some(_)) => "never (no mirror or restore has reported the copy as complete)",
-        (None, None) => "unknown (stored from feature level 4 on)",
+        (None, None) => "unknown",
     };
     let mut lines = vec![
         ("copy_of", format!("{source} ({state})")),

@@ -110,7 +110,7 @@ async fn promote(
 }
 
 fn complete_until(listed: &MarkedCopies, copy: &CopyOf) -> Option<SystemTime> {
-    let mark = listed.marks.as_ref()?.get(&copy.id)?;
+    let mark = listed.marks.get(&copy.id)?;
     Some(clock::time_of(mark.complete_until_us))
 }
 
@@ -133,13 +133,6 @@ async fn warn(
         .filter(|copy| complete_until(listed, copy).is_none());
     let mut has_unfinished = false;
     for CopyOf { name, .. } in unmarked {
-        if listed.marks.is_none() {
-            output.remark(
-                "the cluster does not store whether its copies are complete",
-                "check the output of the mirror or restore; after `quorate cluster finalize` to feature level 4, it is stored",
-            );
-            break;
-        }
         has_unfinished = true;
         output.remark(
             &format!(

@@ -291,17 +291,14 @@ impl QuicVisit {
     /// Extends the lease of the first attempt at the topic's first record.
     async fn extend(&mut self, site: &Site, holder: &Holder) -> Verdict {
         let (offset, attempt) = (Offset::new(0), 1);
-        let answers = SettleLoans {
+        let wanted = AnswerLeases {
             group: Text::clipped(&holder.name()),
             member: holder.receipt["r1-".len()..][..36].parse().unwrap(),
             topic: site.topic,
             partition: PartitionId::new(0),
             done: Bounded::empty(),
             failed: Bounded::empty(),
-            extended: Bounded::clipped([LentRecord { offset, attempt }]),
-        };
-        let wanted = AnswerLeases {
-            answers,
+            extended: Bounded::clipped([LeasedRecord { offset, attempt }]),
             held: Bounded::empty(),
             hold_ms: 0,
             park: false,

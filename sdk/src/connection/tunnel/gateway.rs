@@ -271,16 +271,20 @@ impl TunnelGateway {
     pub(super) fn stream_error(&self, error: &io::Error) -> Error {
         let gateway = format!("the gateway at {}", self.address);
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            _ if accepts_no_tunnels(error) => self.error("the gateway accepts no tunnels").with_help(
-                "set gateway.tunnel = true on its broker, which needs version 0.5; a load balancer \
+            _ if accepts_no_tunnels(error) => {
+                self.error("the gateway accepts no tunnels").with_help(
+                    "set gateway.tunnel = true on its broker; a load balancer \
                  or proxy on the way must not end TLS",
-            ),
+                )
+            }
             // A gateway answers version 1 of the PROXY protocol in HTTP, and 2 with this alert.
             Some(
                 rustls::Error::InvalidMessage(_)
                 | rustls::Error::AlertReceived(AlertDescription::DecodeError),
             ) => self
-                .error(&format!("one side has received bytes that are not TLS: {error}"))
+                .error(&format!(
+                    "one side has received bytes that are not TLS: {error}"
+                ))
                 .with_help(NOT_TLS_HELP),
             Some(rustls::Error::AlertReceived(alert)) => {
                 refused_by_alert(&gateway, (*alert).into())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::{BrokerId, Claim, Lend, Missed, Suspects, offset_ranges};
+use quorate_protocol::{BrokerId, Claim, LeaseGrant, Missed, Suspects, offset_ranges};
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;
@@ -58,13 +58,13 @@ impl Assigned {
     pub(in crate::group) fn note_transfer(
         &self,
         broker: BrokerId,
-        lend: Option<&Lend>,
+        grant: Option<&LeaseGrant>,
         began: Duration,
     ) {
         let took = self.core.clock.monotonic().saturating_sub(began);
-        let ranges = lend
+        let ranges = grant
             .into_iter()
-            .flat_map(|lend| offset_ranges(lend.from, &lend.lent));
+            .flat_map(|grant| offset_ranges(grant.from, &grant.leased));
         let records = ranges.map(|(from, to)| to.distance_from(from)).sum();
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
@@ -76,7 +76,7 @@ impl Assigned {
     pub(in crate::group) fn receive_leases(
         &self,
         broker: BrokerId,
-        lend: &Lend,
+        grant: &LeaseGrant,
         suspects: &[Suspects],
         body: Bytes,
         name: &Arc<str>,
@@ -84,7 +84,7 @@ impl Assigned {
         let counters = &self.core.counters;
         let bytes = body.len() as u64;
         counters.bytes_received.add(bytes);
-        let ranges: Vec<_> = offset_ranges(lend.from, &lend.lent).collect();
+        let ranges: Vec<_> = offset_ranges(grant.from, &grant.leased).collect();
         let records = ranges.iter().map(|(from, to)| to.distance_from(*from));
         let (records, now): (u64, _) = (records.sum(), self.core.clock.monotonic());
         counters.records_received.add(records);
@@ -94,13 +94,13 @@ impl Assigned {
             .received
             .add_many(now, usize::try_from(records).unwrap_or_default());
         if let Order::Queue(queue) = &mut state.order {
-            queue.occupation.has_retries |= !lend.failed.is_empty();
-            queue.may_have_retry |= !lend.failed.is_empty() || !suspects.is_empty();
+            queue.occupation.has_retries |= !grant.failed.is_empty();
+            queue.may_have_retry |= !grant.failed.is_empty() || !suspects.is_empty();
             queue.offered = queue
                 .offered
                 .or_else(|| queue.wants_record().then_some(now));
         }
-        let key = Self::key_of(&state, broker, lend.assignment);
+        let key = Self::key_of(&state, broker, grant.assignment);
         if let Some(key) = key {
             state.add_suspects(key, suspects, now);
         }
@@ -108,9 +108,9 @@ impl Assigned {
         if let Some(owned) = key.and_then(|key| state.partitions.get_mut(&key))
             && let PartitionSource::Leased(records) = &owned.source
         {
-            owned.progress.add_leases(&ranges, &lend.failed);
+            owned.progress.add_leases(&ranges, &grant.failed);
             let added = records.add(body, &ranges, name);
-            added.map_err(|error| error.at(format_args!("{}/{}", owned.topic, lend.from)))?;
+            added.map_err(|error| error.at(format_args!("{}/{}", owned.topic, grant.from)))?;
         }
         Ok(())
     }

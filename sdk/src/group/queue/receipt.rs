@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use quorate_protocol::{BrokerId, LentRecord, MemberId, Offset, PartitionId, TopicId};
+use quorate_protocol::{BrokerId, LeasedRecord, MemberId, Offset, PartitionId, TopicId};
 
 /// A handle for a leased record of a work queue, with which any process can answer for the record.
 /// See [`GroupRecord::into_receipt`](crate::GroupRecord::into_receipt) and
@@ -16,7 +16,7 @@ pub struct LoanReceipt {
     pub(in crate::group) id: MemberId,
     pub(in crate::group) topic: TopicId,
     pub(in crate::group) partition: PartitionId,
-    pub(in crate::group) record: LentRecord,
+    pub(in crate::group) record: LeasedRecord,
     /// The broker that has leased the record. Only a part of the text, whose form users store.
     pub(in crate::group) broker: BrokerId,
 }
@@ -35,7 +35,7 @@ const ID_LEN: usize = 36;
 /// `r1-ID-TOPIC-PARTITION-OFFSET-ATTEMPT-BROKER`.
 impl fmt::Display for LoanReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LentRecord { offset, attempt } = self.record;
+        let LeasedRecord { offset, attempt } = self.record;
         let id = self.id;
         let topic = self.topic;
         let partition = self.partition;
@@ -56,7 +56,7 @@ impl FromStr for LoanReceipt {
                 id: id.parse().ok()?,
                 topic: topic.parse().ok()?,
                 partition: PartitionId::new(numbers.next()?.parse().ok()?),
-                record: LentRecord {
+                record: LeasedRecord {
                     offset: Offset::new(numbers.next()?.parse().ok()?),
                     attempt: numbers.next()?.parse().ok()?,
                 },
@@ -80,7 +80,7 @@ mod tests {
             id: MemberId::new(u128::MAX / 7),
             topic: TopicId::new(9),
             partition: PartitionId::new(3),
-            record: LentRecord {
+            record: LeasedRecord {
                 offset: Offset::new(u64::MAX),
                 attempt: 2,
             },

@@ -2,7 +2,7 @@
 //! them.
 
 use quorate_protocol::{
-    BrokerId, DeliveryNumbers, LentRecord, LoansAnswered, NumberDeliveries, delivery_id,
+    BrokerId, DeliveryNumbers, LeaseNotice, LeasedRecord, NumberDeliveries, delivery_id,
 };
 
 use crate::group::assigned::Assigned;
@@ -53,7 +53,7 @@ impl Assigned {
             id: number.map_or(self.member, |number| delivery_id(self.member, number)),
             topic: delivered.partition.0,
             partition: delivered.partition.1,
-            record: LentRecord {
+            record: LeasedRecord {
                 offset: delivered.record.offset,
                 attempt: delivered.attempt,
             },
@@ -66,8 +66,8 @@ impl Assigned {
     pub(in crate::group) fn take_lease_answers(
         &self,
         broker: BrokerId,
-        answered: &LoansAnswered,
-        failures: &[LentRecord],
+        answered: &LeaseNotice,
+        failures: &[LeasedRecord],
     ) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();

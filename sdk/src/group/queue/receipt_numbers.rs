@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::{Bounded, DeliveryNumbers, LOANS_MAX, Offset};
+use quorate_protocol::{Bounded, DeliveryNumbers, LEASES_MAX, Offset};
 
 #[derive(Debug, Default)]
 pub(crate) struct ReceiptNumbers {
@@ -47,7 +47,7 @@ impl ReceiptNumbers {
         let mut unreported = current.filter(|(_, number)| *number > before).peekable();
         let mut reports = Vec::new();
         loop {
-            let records = Bounded::clipped(unreported.by_ref().take(LOANS_MAX));
+            let records = Bounded::clipped(unreported.by_ref().take(LEASES_MAX));
             let is_complete = unreported.peek().is_none();
             let last = if is_complete { self.last } else { before };
 
@@ -78,15 +78,15 @@ mod tests {
     #[test]
     fn only_the_last_report_ends_earlier_receipts() {
         let mut numbers = ReceiptNumbers::default();
-        let count = LOANS_MAX as u64 + 1;
+        let count = LEASES_MAX as u64 + 1;
         for number in 1..=count {
             numbers.add(Some(Offset::new(number)), number);
         }
-        assert_eq!(reports(&mut numbers), [(LOANS_MAX, 0), (1, count)]);
+        assert_eq!(reports(&mut numbers), [(LEASES_MAX, 0), (1, count)]);
         assert_eq!(reports(&mut numbers), []);
 
         numbers.remove(Offset::new(1));
         numbers.repeat(count + 5);
-        assert_eq!(reports(&mut numbers), [(LOANS_MAX, count + 5)]);
+        assert_eq!(reports(&mut numbers), [(LEASES_MAX, count + 5)]);
     }
 }

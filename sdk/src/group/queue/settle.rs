@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
-    AnswerDeliveries, AnswerLeases, Bounded, ErrorCode, FailedLoan, HoldMode, LeasesAnswered,
-    Offset, Outcome, RemoteWorker, SettleLoans, Text, delivery_id, delivery_number,
+    AnswerDeliveries, AnswerLeases, Bounded, ErrorCode, FailedLease, HoldMode, LeasesAnswered,
+    Offset, Outcome, RemoteWorker, Text, delivery_id, delivery_number,
 };
 
 use crate::client_handle::ClientHandle;
@@ -140,8 +140,7 @@ impl SettleRecords {
     }
 
     /// Moves the lease to the brokers for `time`, at most 7 days, so that it outlives the member.
-    /// Without an answer by then, the attempt counts as failed. Below feature level 3 the lease
-    /// stays with the member.
+    /// Without an answer by then, the attempt counts as failed.
     pub fn hold(self, receipt: LoanReceipt, time: Duration) -> Self {
         self.add(receipt, LeaseAnswer::Hold(time))
     }
@@ -248,7 +247,7 @@ impl SettleRecords {
         let (mut reply, was_retried) = ask_leader(&self.handle.core, &request).await?;
 
         if was_retried || self.is_repetition {
-            let sent = &request.leases.answers;
+            let sent = &request.leases;
             let is_stored = |offset: &Offset| {
                 let mut answered = sent
                     .done
@@ -400,7 +399,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
                 reject,
                 delay,
                 reason,
-            } => failed.push(FailedLoan {
+            } => failed.push(FailedLease {
                 record,
                 reject: *reject,
                 delay_ms: delay.map(millis),
@@ -411,7 +410,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
 
     let place = first.map(|first| (first.id, first.topic, first.partition));
     let (member, topic, partition) = place.unwrap_or_default();
-    let answers = SettleLoans {
+    AnswerLeases {
         group: group.clone(),
         member,
         topic,
@@ -419,9 +418,6 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
         done: Bounded::clipped(done),
         failed: Bounded::clipped(failed),
         extended: Bounded::clipped(extended),
-    };
-    AnswerLeases {
-        answers,
         held: Bounded::clipped(held),
         hold_ms,
         park,

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Outcome, SettleLoans,
-    Text, rpc,
+    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Outcome, Text, rpc,
 };
 
 use crate::connection::Rejected;
@@ -50,7 +49,7 @@ async fn ask_until_decided(
     core: &Arc<Core>,
     request: &AnswerDeliveries,
 ) -> Result<(DeliveriesAnswered, bool)> {
-    let answers = &request.leases.answers;
+    let answers = &request.leases;
     let mut attempts = LeaderAttempts::new(core);
     let mut may_be_stored = false;
 
@@ -100,7 +99,7 @@ async fn ask_until_decided(
 }
 
 /// Makes the leaders of a receipt's topic known, and returns its name. A receipt has only its id.
-async fn look_up_topic(core: &Core, answers: &SettleLoans) -> Result<String> {
+async fn look_up_topic(core: &Core, answers: &AnswerLeases) -> Result<String> {
     if let Some(name) = core.topology.name_of(answers.topic) {
         core.topic(&name, false).await?;
         return Ok(name);
@@ -111,18 +110,16 @@ async fn look_up_topic(core: &Core, answers: &SettleLoans) -> Result<String> {
     Ok(name)
 }
 
-async fn ask_for_name(core: &Core, answers: &SettleLoans) -> Result<Text<128>> {
+async fn ask_for_name(core: &Core, answers: &AnswerLeases) -> Result<Text<128>> {
     // Every broker names the topic in its reply, also to a request without answers.
     let empty = AnswerLeases {
-        answers: SettleLoans {
-            done: Bounded::empty(),
-            failed: Bounded::empty(),
-            extended: Bounded::empty(),
-            ..answers.clone()
-        },
+        done: Bounded::empty(),
+        failed: Bounded::empty(),
+        extended: Bounded::empty(),
         held: Bounded::empty(),
         hold_ms: 0,
         park: false,
+        ..answers.clone()
     };
     Ok(core
         .ask(rpc::ANSWER_LEASES, &empty, Hedging::IfLate)

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_protocol::internal::{CRASH_REASON, TIMEOUT_REASON, millis};
 use quorate_protocol::{
-    FailedRecord, GroupSettings, LentRecord, MemberId, Offset, RangeSet, is_delivery_of, retry_wait,
+    FailedRecord, GroupSettings, LeasedRecord, MemberId, Offset, RangeSet, is_delivery_of,
+    retry_wait,
 };
 
 use crate::consumer_groups::queue::partition::QueuePartition;
@@ -142,7 +143,7 @@ impl QueuePartition {
     /// [`Self::count_failure`] for an attempt that has ended without an answer.
     pub(super) fn count_silence(
         &mut self,
-        record: LentRecord,
+        record: LeasedRecord,
         reason: &str,
         settings: &GroupSettings,
         now: Duration,
@@ -170,7 +171,7 @@ impl QueuePartition {
     pub(crate) fn count_crash(
         &mut self,
         id: MemberId,
-        record: LentRecord,
+        record: LeasedRecord,
         settings: &GroupSettings,
         now: Duration,
         wall_start: Duration,

@@ -19,7 +19,7 @@ const KNOWN_MAX: u64 = 262_144;
 const DELAYED_MAX: u64 = 2_000_000;
 /// Once this many keys are tracked, more are read only when no record can be leased.
 const KNOWN_ENOUGH: u64 = 16_384;
-/// Maximum records in one lease, so that their offsets fit one `Lend` frame even if none are
+/// Maximum records in one lease, so that their offsets fit one `LeaseGrant` frame even if none are
 /// adjacent.
 pub(super) const LEASE_RECORDS_MAX: u64 = 4_096;
 /// Maximum records of one key in one lease.

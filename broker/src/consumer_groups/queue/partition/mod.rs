@@ -47,7 +47,9 @@ mod taken_keys;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::{Generation, LentRecord, MemberId, Offset, RangeSet, Settle, offset_ranges};
+use quorate_protocol::{
+    Generation, LeasedRecord, MemberId, Offset, RangeSet, Settle, offset_ranges,
+};
 
 use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
@@ -361,7 +363,7 @@ impl QueuePartition {
 
     /// Whether this attempt of a record is leased to a member. A member that has not claimed yet
     /// may be gone; its receipt is then valid as long as no other member claims the record.
-    pub(super) fn is_leased_to(&self, id: MemberId, record: &LentRecord) -> bool {
+    pub(super) fn is_leased_to(&self, id: MemberId, record: &LeasedRecord) -> bool {
         let offset = record.offset;
         let has = self.members.get(&id).is_some_and(|leases| {
             let unclaimed = !leases.known && offset < self.unknown_below;

@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use quorate_protocol::internal::CRASH_REASON;
 use quorate_protocol::{
-    GroupSettings, JobHolder, JobState, LentRecord, MemberId, MemberProcess, Offset, RangeSet,
+    GroupSettings, JobHolder, JobState, LeasedRecord, MemberId, MemberProcess, Offset, RangeSet,
     Text, delivery_id, delivery_number, is_delivery_of,
 };
 
@@ -343,7 +343,7 @@ impl QueuePartition {
             }
         }
 
-        let record = LentRecord { offset, attempt };
+        let record = LeasedRecord { offset, attempt };
         self.count_silence(record, reason, settings, now, wall_start);
         self.await_write(offset.next());
     }

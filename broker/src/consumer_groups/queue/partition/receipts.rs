@@ -8,12 +8,11 @@
 //! receipt, and the lower half identifies the member. The text thus keeps the form that released
 //! clients parse, and their answers identify the delivery too.
 //!
-//! The member chooses the number, because `into_receipt` does not wait for a broker. Members begin
-//! to number at feature level 7, because an older leader compares the whole id.
+//! The member chooses the number, because `into_receipt` does not wait for a broker.
 
 use quorate_protocol::internal::MEMBER_RECORDS_MAX;
 use quorate_protocol::{
-    DeliveryNumbers, LentRecord, MemberId, Offset, delivery_number, is_delivery_of,
+    DeliveryNumbers, LeasedRecord, MemberId, Offset, delivery_number, is_delivery_of,
 };
 
 use crate::consumer_groups::queue::partition::QueuePartition;
@@ -60,7 +59,7 @@ impl QueuePartition {
     }
 
     /// Whether the receipt with this id, which `member` has given out, is valid.
-    pub(crate) fn is_current(&self, member: MemberId, id: MemberId, record: &LentRecord) -> bool {
+    pub(crate) fn is_current(&self, member: MemberId, id: MemberId, record: &LeasedRecord) -> bool {
         if let Some(lease) = self.leases.get(&record.offset) {
             return lease.id() == id && self.may_be_attempt(record.offset, record.attempt);
         }

@@ -274,7 +274,7 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
     let (mut log, hold) = (log(), Duration::from_secs(60));
     let mut partition = lead(&mut log, START);
     assert_eq!(lease(&mut partition, 1).0, [0]);
-    let record = LentRecord {
+    let record = LeasedRecord {
         offset: Offset::ZERO,
         attempt: 1,
     };

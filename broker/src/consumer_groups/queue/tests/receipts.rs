@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, Demand, GroupOrder, HoldMode, LentRecord, LoansAnswered, MemberId, SettleLoans, Text,
+    AnswerLeases, Bounded, Demand, GroupOrder, HoldMode, LeaseNotice, LeasedRecord, MemberId, Text,
 };
 
 use crate::consumer_groups::queue::notices::WITHHOLD_MAX;
@@ -24,14 +24,17 @@ impl World {
             let ((topic, partition), offset) = place;
             let client = &self.clients[at];
             let attempt = client.failed.get(&place).copied().unwrap_or_default() + 1;
-            let answers = SettleLoans {
+            let answers = AnswerLeases {
                 group: Text::default(),
                 member: MemberId::new(client.id),
                 topic,
                 partition,
-                done: Bounded::clipped([LentRecord { offset, attempt }]),
+                done: Bounded::clipped([LeasedRecord { offset, attempt }]),
                 failed: Bounded::empty(),
                 extended: Bounded::empty(),
+                held: Bounded::empty(),
+                hold_ms: 0,
+                park: false,
             };
             let wanted = ReceiptAnswers::new(answers, DeadLetterWriter::Caller);
             self.last_received += 1;
@@ -44,7 +47,7 @@ impl World {
     }
 
     /// The member learns which of its records others are done with.
-    pub(super) fn take_receipt_answers(&mut self, at: Option<usize>, answered: &LoansAnswered) {
+    pub(super) fn take_receipt_answers(&mut self, at: Option<usize>, answered: &LeaseNotice) {
         // The member may have ended.
         if let Some(at) = at {
             let client = &mut self.clients[at];
@@ -73,7 +76,7 @@ fn world_after_take() -> World {
         let ((topic, partition), offset) = *place;
         let attempt = client.failed.get(place).copied().unwrap_or_default() + 1;
         let wanted = ReceiptAnswers {
-            answers: SettleLoans {
+            answers: AnswerLeases {
                 group: Text::default(),
                 member: MemberId::new(client.id),
                 topic,
@@ -81,9 +84,10 @@ fn world_after_take() -> World {
                 done: Bounded::empty(),
                 failed: Bounded::empty(),
                 extended: Bounded::empty(),
+                held: Bounded::clipped([LeasedRecord { offset, attempt }]),
+                hold_ms: 30_000,
+                park: false,
             },
-            held: vec![LentRecord { offset, attempt }],
-            hold: Duration::from_secs(30),
             mode: HoldMode::TAKE,
             worker: None,
             numbers: Default::default(),

@@ -100,7 +100,7 @@ fn crash_and_expiry_get_the_backoff_at_each_leader() {
         if has_crashed {
             partition.count_crash(
                 MEMBER,
-                LentRecord {
+                LeasedRecord {
                     offset: FIRST,
                     attempt: 1,
                 },
@@ -164,7 +164,7 @@ fn full_list_of_failures_costs_no_lease_and_no_turn() {
     assert!(next.is_current(
         MEMBER,
         delivery_id(MEMBER, 1),
-        &LentRecord {
+        &LeasedRecord {
             offset: leased,
             attempt: 3
         }

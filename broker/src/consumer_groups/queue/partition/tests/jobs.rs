@@ -118,7 +118,7 @@ fn next_leader_accepts_answers_only_for_the_untouched_job() {
 
     for (offset, is_accepted) in [(RETRIED, false), (FINISHED, false), (UNTOUCHED, true)] {
         let failure = first_failure(offset, 0);
-        let receipt = LentRecord { offset, attempt: 1 };
+        let receipt = LeasedRecord { offset, attempt: 1 };
         assert_eq!(next.may_have_had(MEMBER, &failure), is_accepted, "{offset}");
         assert_eq!(next.is_leased_to(MEMBER, &receipt), is_accepted, "{offset}");
         assert_eq!(next.leased_delivery(offset), None, "{offset}");

@@ -5,7 +5,7 @@ use quorate_protocol::{DeliveryNumbers, RemoteWorker, delivery_id};
 use super::*;
 
 const LENGTH: Duration = Duration::from_secs(10);
-const FIRST: LentRecord = LentRecord {
+const FIRST: LeasedRecord = LeasedRecord {
     offset: Offset::ZERO,
     attempt: 1,
 };
