@@ -1549,8 +1549,8 @@ quorate_status_t quorate_get(struct quorate_client_t *client,
  * any thread, but not from a callback.
  *
  * Errors, with `*out` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has another value of a setting
- * that all its members share. `QUORATE_E_FEATURE_NOT_FINALIZED`: run `quorate cluster finalize`
- * first. `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+ * that all its members share. `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`, or the reason why
+ * no broker answered.
  *
  * Preconditions:
  * `group` is NULL or NUL-terminated. `topics` is NULL or an array of `count` pointers, each NULL
@@ -2451,9 +2451,9 @@ quorate_status_t quorate_group_reset_partition(struct quorate_client_t *client,
 /**
  * Delivers the records from `start` on again. Unlike a reset, it gives up nothing: earlier records
  * stay waiting, delayed or parked. The arguments are those of `quorate_group_reset_partition`.
- * Needs feature level 6. Free `*json` with `quorate_string_free`. Waits for the brokers.
- * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
- * any thread, but not from a callback.
+ * Free `*json` with `quorate_string_free`. Waits for the brokers. `client.request_timeout_ms`
+ * limits each request, also with a longer `timeout_ms`. Call it from any thread, but not from a
+ * callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
@@ -2516,11 +2516,10 @@ quorate_status_t quorate_group_drop(struct quorate_client_t *client,
 
 /**
  * Publishes the dead letters of a consumer group to the topics that they came from, each once.
- * Other groups skip the copies. Subscribers get them, and so do members with a client of version
- * 0.6 or older, and groups of a compacted topic. If `dry_run` is not 0, they are only counted. If
- * `count` is not NULL, it receives their number. Waits for the brokers.
- * `client.request_timeout_ms` limits each request, also with a longer `timeout_ms`. Call it from
- * any thread, but not from a callback.
+ * Other groups skip the copies. Subscribers get them, and so do groups of a compacted topic. If
+ * `dry_run` is not 0, they are only counted. If `count` is not NULL, it receives their number.
+ * Waits for the brokers. `client.request_timeout_ms` limits each request, also with a longer
+ * `timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
  * topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some
