@@ -53,14 +53,15 @@ impl Handled {
             1 => ("none", GroupOrder::None),
             _ => ("key", GroupOrder::Key),
         };
-        let mut promises = GroupPromises::default();
-        promises.order = order;
-        promises.attempts_max = match plan.seed / 3 % 3 {
-            0 => ATTEMPTS_MAX,
-            _ => 0,
+        let promises = GroupPromises {
+            order,
+            attempts_max: match plan.seed / 3 % 3 {
+                0 => ATTEMPTS_MAX,
+                _ => 0,
+            },
+            flushed: plan.flushed,
+            faultless,
         };
-        promises.flushed = plan.flushed;
-        promises.faultless = faultless;
         Self {
             order: name,
             attempts_max: promises.attempts_max,

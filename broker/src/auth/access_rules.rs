@@ -369,11 +369,10 @@ mod tests {
             for name in ["client/a", "admin/a", "gateway/a", "broker/a"] {
                 let principal = principal(name);
                 let allowed = open.check(&principal, operation, Some("orders")).is_ok();
-                assert_eq!(
-                    allowed,
-                    permits(&principal, operation),
-                    "{name} {operation:?}"
-                );
+                // `all` does not include this action.
+                let needs_rule = operation == Permission::Backup && name == "client/a";
+                let expected = permits(&principal, operation) && !needs_rule;
+                assert_eq!(allowed, expected, "{name} {operation:?}");
             }
         }
     }

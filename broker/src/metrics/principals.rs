@@ -108,19 +108,20 @@ impl PrincipalMeters {
     pub(crate) fn report(&self, now: Duration) -> PeerClients {
         let mut list = self.0.lock();
         list.sweep(now);
-        let principals = list.meters.iter().map(|(name, (meter, _))| {
-            let mut counters = PrincipalCounters::default();
-            counters.principal = Text::clipped(name);
-            counters.connections = meter.connections.load(Ordering::Relaxed);
-            counters.streams = meter.streams.load(Ordering::Relaxed);
-            counters.requests = meter.requests.load(Ordering::Relaxed);
-            counters.published = meter.published.load(Ordering::Relaxed);
-            counters.delivered = meter.delivered.load(Ordering::Relaxed);
-            counters
-        });
-        let mut clients = PeerClients::default();
-        clients.principals = Bounded::clipped(principals);
-        clients
+        let principals = list
+            .meters
+            .iter()
+            .map(|(name, (meter, _))| PrincipalCounters {
+                principal: Text::clipped(name),
+                connections: meter.connections.load(Ordering::Relaxed),
+                streams: meter.streams.load(Ordering::Relaxed),
+                requests: meter.requests.load(Ordering::Relaxed),
+                published: meter.published.load(Ordering::Relaxed),
+                delivered: meter.delivered.load(Ordering::Relaxed),
+            });
+        PeerClients {
+            principals: Bounded::clipped(principals),
+        }
     }
 }
 

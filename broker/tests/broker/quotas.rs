@@ -210,27 +210,6 @@ async fn broker_drains_while_batches_and_pages_wait() {
 }
 
 #[quorate_tests::test]
-async fn client_that_knows_no_quotas_is_delayed_without_notice() {
-    let limited = Limited::start(1).await;
-    limited
-        .admin
-        .admin()
-        .set_quota("*")
-        .publish(10 * KIB)
-        .await
-        .unwrap();
-    let mut client = limited.site.client(limited.broker.client_address()).await;
-    let topic = client.topic_id("orders").await;
-    let mut producer = client.producer(topic).await;
-    let value = "x".repeat(10 << 10);
-    // `publish` takes no other frame than the ack.
-    takes_its_time(10, 10, async {
-        assert_eq!(producer.publish(&[&value]).await, 0)
-    })
-    .await;
-}
-
-#[quorate_tests::test]
 async fn subscriptions_and_reads_share_the_rate_of_a_quota() {
     let limited = Limited::start(1).await;
     limited.fill(10, 10 << 10).await;

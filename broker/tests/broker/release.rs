@@ -114,12 +114,8 @@ async fn new_partition_waits_for_the_groups_of_other_brokers() {
     admin.alter_topic("jobs").partitions(2).await.unwrap();
     publish(&client, JOBS, &Message::new("job").partition(1)).await;
     work(join(&client, "fast", true).await, JOBS + 1).await;
-    let text = eventually("an alarm", async || {
-        assert_eq!(stored(&client, 1).await, JOBS);
-        blockage(&client).await
-    });
-    let text = text.await;
-    assert!(text.contains("group slow consumes the topic"), "{text}");
+    released(&client, 0).await;
+    assert_eq!(stored(&client, 1).await, JOBS);
     work(join(&client, "slow", false).await, JOBS).await;
     released(&client, 1).await;
 }

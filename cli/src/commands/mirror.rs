@@ -84,8 +84,10 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     logging::start_member(invocation.verbose, output.is_json());
     let topics = patterns(&arguments.topics)?;
     let of_context = |name: &String| {
-        let mut options = ConnectionOptions::default();
-        options.context = Some(name.clone());
+        let options = ConnectionOptions {
+            context: Some(name.clone()),
+            ..ConnectionOptions::default()
+        };
         invocation.settings(&options)
     };
     let (from, to) = (of_context(&arguments.from)?, of_context(&arguments.to)?);

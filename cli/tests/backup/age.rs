@@ -257,9 +257,11 @@ async fn costs(
         .state()
         .await;
     assert_eq!(state.unwrap().end.get(), batches * RECORDS_PER_BATCH);
-    let mut options = S3Options::default();
-    options.endpoint = Some(endpoint);
-    options.keys = Some(("id".to_owned(), "secret".to_owned()));
+    let options = S3Options {
+        endpoint: Some(endpoint),
+        keys: Some(("id".to_owned(), "secret".to_owned())),
+        ..S3Options::default()
+    };
     let began = std::time::Instant::now();
     follow(
         Store::at("s3://b/prod", &options).unwrap(),

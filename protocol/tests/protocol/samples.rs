@@ -162,11 +162,12 @@ impl Sample for BrokerHeartbeat {
 
 impl Sample for BrokerHeartbeatReply {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut reply = Self::default();
-        reply.tick = Sample::sample(source);
-        reply.matches = Sample::sample(source);
-        reply.refused = Sample::sample(source);
-        reply
+        Self {
+            tick: Sample::sample(source),
+            matches: Sample::sample(source),
+            refused: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
@@ -179,136 +180,150 @@ impl Sample for OmittedTopic {
 
 impl Sample for TopicCensus {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut census = Self::default();
-        census.now_us = Sample::sample(source);
-        census.feature_level = Sample::sample(source);
-        census.omitted_partitions = Sample::sample(source);
-        census.omitted = Sample::sample(source);
-        census
+        Self {
+            now_us: Sample::sample(source),
+            feature_level: Sample::sample(source),
+            omitted_partitions: Sample::sample(source),
+            omitted: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for TopicLimits {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.bytes = Sample::sample(source);
-        value.topics = Sample::sample(source);
-        value.partitions = Sample::sample(source);
-        value.min_replicas = Sample::sample(source);
-        value
+        Self {
+            bytes: Sample::sample(source),
+            topics: Sample::sample(source),
+            partitions: Sample::sample(source),
+            min_replicas: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for ChangeTopicQuota {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.pattern = Sample::sample(source);
-        value.bytes = Sample::sample(source);
-        value.topics = Sample::sample(source);
-        value.partitions = Sample::sample(source);
-        value.min_replicas = Sample::sample(source);
-        value.remove = Sample::sample(source);
-        value
+        Self {
+            pattern: Sample::sample(source),
+            bytes: Sample::sample(source),
+            topics: Sample::sample(source),
+            partitions: Sample::sample(source),
+            min_replicas: Sample::sample(source),
+            remove: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for TopicQuotaInfo {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.pattern = Sample::sample(source);
-        value.limits = Sample::sample(source);
-        value.bytes = Sample::sample(source);
-        value.topics = Sample::sample(source);
-        value.partitions = Sample::sample(source);
-        value
+        Self {
+            pattern: Sample::sample(source),
+            limits: Sample::sample(source),
+            bytes: Sample::sample(source),
+            topics: Sample::sample(source),
+            partitions: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for TopicQuotaList {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.quotas = Sample::sample(source);
-        value
+        Self {
+            quotas: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for GroupUses {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.last_us = Sample::sample(source);
-        value
+        Self {
+            last_us: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for SelectProducerNames {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.principal = Sample::sample(source);
-        value.pattern = Sample::sample(source);
-        value
+        Self {
+            principal: Sample::sample(source),
+            pattern: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for ListProducerNames {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.names = Sample::sample(source);
-        value.after = Sample::sample(source);
-        value
+        Self {
+            names: Sample::sample(source),
+            after: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for ListedProducerName {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.owner = Sample::sample(source);
-        value.principal = Sample::sample(source);
-        value.name = Sample::sample(source);
-        value.opened_us = Sample::sample(source);
-        value
+        Self {
+            owner: Sample::sample(source),
+            principal: Sample::sample(source),
+            name: Sample::sample(source),
+            opened_us: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for ProducerNameList {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut value = Self::default();
-        value.names = Sample::sample(source);
-        value
+        Self {
+            names: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for StatusNotes {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut notes = Self::default();
-        notes.leaving = Sample::sample(source);
-        notes.cordoned = Sample::sample(source);
-        notes.balancer_paused = Sample::sample(source);
-        notes
+        Self {
+            leaving: Sample::sample(source),
+            cordoned: Sample::sample(source),
+            balancer_paused: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for StartingBrokers {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut start = Self::default();
-        start.opened_replicas = Sample::sample(source);
-        start
+        Self {
+            opened_replicas: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for PeerStart {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut start = Self::default();
-        start.opened_replicas = Sample::sample(source);
-        start
+        Self {
+            opened_replicas: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for PeerFacts {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut facts = Self::default();
-        facts.certificate_lifetime_s = Sample::sample(source);
-        facts.identity_rules = Sample::sample(source);
-        facts
+        Self {
+            certificate_lifetime_s: Sample::sample(source),
+            identity_rules: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
@@ -354,22 +369,24 @@ impl Sample for ExpiringRecords {
 
 impl Sample for PeerClients {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut clients = Self::default();
-        clients.principals = Sample::sample(source);
-        clients
+        Self {
+            principals: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 
 impl Sample for PrincipalCounters {
     fn sample(source: &mut Source<'_>) -> Self {
-        let mut counters = Self::default();
-        counters.principal = Sample::sample(source);
-        counters.connections = Sample::sample(source);
-        counters.streams = Sample::sample(source);
-        counters.requests = Sample::sample(source);
-        counters.published = Sample::sample(source);
-        counters.delivered = Sample::sample(source);
-        counters
+        Self {
+            principal: Sample::sample(source),
+            connections: Sample::sample(source),
+            streams: Sample::sample(source),
+            requests: Sample::sample(source),
+            published: Sample::sample(source),
+            delivered: Sample::sample(source),
+            ..Self::default()
+        }
     }
 }
 

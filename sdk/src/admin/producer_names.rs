@@ -47,8 +47,10 @@ impl Admin {
         principal: Option<&str>,
         pattern: &str,
     ) -> Result<Vec<ProducerName>> {
-        let mut request = ListProducerNames::default();
-        request.names = selection(principal, pattern)?;
+        let mut request = ListProducerNames {
+            names: selection(principal, pattern)?,
+            ..ListProducerNames::default()
+        };
         let mut names = Vec::new();
         loop {
             let page = self.ask(rpc::LIST_PRODUCER_NAMES, &request).await;
@@ -96,9 +98,10 @@ impl Admin {
 
 /// Refuses a text that is empty or would be cut, because either could select other names.
 fn selection(principal: Option<&str>, pattern: &str) -> Result<SelectProducerNames> {
-    let mut selection = SelectProducerNames::default();
-    selection.principal = Text::clipped(principal.unwrap_or_default());
-    selection.pattern = Text::clipped(pattern);
+    let selection = SelectProducerNames {
+        principal: Text::clipped(principal.unwrap_or_default()),
+        pattern: Text::clipped(pattern),
+    };
     if principal.is_some_and(|text| text.is_empty() || text != selection.principal.as_str()) {
         return Err(Error::invalid(
             "a principal has 1 to 160 bytes, such as client/billing",

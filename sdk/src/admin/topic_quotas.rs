@@ -149,9 +149,11 @@ impl SetTopicQuota {
                 .with_help("set it to `none` for no limit; `quorate acl deny` closes topics"));
         }
         let too_long = |_| Error::invalid("the pattern of a topic quota has at most 128 bytes");
-        let mut request = ChangeTopicQuota::default();
-        request.pattern = Text::try_from(self.pattern).map_err(too_long)?;
-        request.bytes = self.bytes.map(Option::unwrap_or_default);
+        let mut request = ChangeTopicQuota {
+            pattern: Text::try_from(self.pattern).map_err(too_long)?,
+            bytes: self.bytes.map(Option::unwrap_or_default),
+            ..ChangeTopicQuota::default()
+        };
         [request.topics, request.partitions, request.min_replicas] =
             counts.map(|count| count.map(Option::unwrap_or_default));
         request.remove = remove;

@@ -3,10 +3,18 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use jiff::civil::date;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+
 /// Parses a time. None if the text is invalid or the time is before 1970.
 pub(crate) fn parse(text: &str) -> Option<SystemTime> {
-    let time: jiff::Timestamp = text.parse().ok()?;
-    UNIX_EPOCH.checked_add(time.as_duration().try_into().ok()?)
+    // A `Timestamp` ends before the last day of 9999, which programs write for "never".
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let offset = pieces.to_numeric_offset()?.duration_since(Offset::UTC);
+    let since = local.duration_since(date(1970, 1, 1).into()) - offset;
+    UNIX_EPOCH.checked_add(since.try_into().ok()?)
 }
 
 #[cfg(test)]

@@ -29,9 +29,9 @@ impl ConsumerGroups {
             let seen = self.shared.last_uses.lock().get(&group).copied();
             seen.max(metadata.last_use_of(group))
         });
-        let mut uses = GroupUses::default();
-        uses.last_us = Bounded::clipped(times);
-        uses
+        GroupUses {
+            last_us: Bounded::clipped(times),
+        }
     }
 
     /// Stores new uses in the metadata, and forgets deleted groups. Never returns.

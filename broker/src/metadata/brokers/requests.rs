@@ -37,7 +37,6 @@ impl Metadata {
             return Ok(changed);
         }
         let is_leaving = self.topology().is_leaving(change.broker);
-        if change.kind == ClusterChangeKind::CANCEL_REMOVAL {}
         // The removal may have been started or cancelled through another broker a moment ago.
         if change.kind == ClusterChangeKind::CANCEL_REMOVAL
             || (change.kind == ClusterChangeKind::REMOVE && is_leaving)

@@ -99,8 +99,9 @@ impl Metadata {
         let after = wanted.after.as_ref();
         let after = after.map(|(owner, name)| (PrincipalKey::new(*owner), name.as_str()));
         let producers = Arc::clone(&self.shared.applied.state.read().producers);
-        let mut page = ProducerNameList::default();
-        page.names = Bounded::clipped(producers.names(&selection, after));
+        let page = ProducerNameList {
+            names: Bounded::clipped(producers.names(&selection, after)),
+        };
         Ok(page)
     }
 

@@ -336,13 +336,11 @@ impl ProducerIds {
             let names = owned.names.iter().filter(move |(name, _)| {
                 Some((*owner, name.as_str())) > after && selection.has(*owner, name)
             });
-            names.map(move |(name, stored)| {
-                let mut listed = ListedProducerName::default();
-                listed.owner = owner.get();
-                listed.principal = Text::clipped(&owned.principal);
-                listed.name = Text::clipped(name);
-                listed.opened_us = (stored.opened_us > 0).then_some(stored.opened_us);
-                listed
+            names.map(move |(name, stored)| ListedProducerName {
+                owner: owner.get(),
+                principal: Text::clipped(&owned.principal),
+                name: Text::clipped(name),
+                opened_us: (stored.opened_us > 0).then_some(stored.opened_us),
             })
         })
     }

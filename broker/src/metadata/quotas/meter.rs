@@ -252,14 +252,12 @@ impl StorageMeter {
             .by_pattern
             .iter()
             .filter(|(pattern, _)| wanted(pattern));
-        let infos = listed.map(|(pattern, metered)| {
-            let mut info = TopicQuotaInfo::default();
-            info.pattern = Text::clipped(pattern);
-            info.limits = metered.quota.limits;
-            info.bytes = metered.account.stored();
-            info.topics = metered.quota.topics;
-            info.partitions = metered.quota.partitions;
-            info
+        let infos = listed.map(|(pattern, metered)| TopicQuotaInfo {
+            pattern: Text::clipped(pattern),
+            limits: metered.quota.limits,
+            bytes: metered.account.stored(),
+            topics: metered.quota.topics,
+            partitions: metered.quota.partitions,
         });
         infos.collect()
     }

@@ -22,9 +22,11 @@ pub(crate) fn encode_topic_quota_change(writer: &mut Writer, change: &ChangeTopi
 pub(crate) fn decode_topic_quota_change(
     reader: &mut Reader<'_>,
 ) -> Result<ChangeTopicQuota, CodecError> {
-    let mut change = ChangeTopicQuota::default();
-    change.pattern = Text::clipped(&decode_pattern(reader)?);
-    change.bytes = reader.flag()?.then_some(reader.u64()?);
+    let mut change = ChangeTopicQuota {
+        pattern: Text::clipped(&decode_pattern(reader)?),
+        bytes: reader.flag()?.then_some(reader.u64()?),
+        ..ChangeTopicQuota::default()
+    };
     for count in [
         &mut change.topics,
         &mut change.partitions,
@@ -72,8 +74,10 @@ pub(crate) fn decode_topic_quotas<'a>(
         {
             return Err(CodecError::Invalid("the topic quotas are not in order"));
         }
-        let mut limits = TopicLimits::default();
-        limits.bytes = reader.u64()?;
+        let mut limits = TopicLimits {
+            bytes: reader.u64()?,
+            ..TopicLimits::default()
+        };
         for count in [
             &mut limits.topics,
             &mut limits.partitions,

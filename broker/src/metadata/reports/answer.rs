@@ -78,10 +78,10 @@ impl Metadata {
             .brokers()
             .iter()
             .filter(|(_, broker)| broker.leaving);
-        let mut notes = StatusNotes::default();
-        notes.leaving = Bounded::clipped(leaving.map(|(id, _)| *id));
-        notes.cordoned = Bounded::clipped(topology.balancing.cordoned.iter().copied());
-        notes.balancer_paused = topology.balancing.settings.paused;
-        notes
+        StatusNotes {
+            leaving: Bounded::clipped(leaving.map(|(id, _)| *id)),
+            cordoned: Bounded::clipped(topology.balancing.cordoned.iter().copied()),
+            balancer_paused: topology.balancing.settings.paused,
+        }
     }
 }

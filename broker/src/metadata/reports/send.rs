@@ -345,8 +345,9 @@ impl StatusReporter {
         }
 
         let opened = to_u32(self.leaders.registry().open_count());
-        let mut start = PeerStart::default();
-        start.opened_replicas = self.is_starting().then_some(opened);
+        let start = PeerStart {
+            opened_replicas: self.is_starting().then_some(opened),
+        };
         for broker in connected {
             self.send_request(*broker, Op::PEER_START, start.to_bytes());
         }

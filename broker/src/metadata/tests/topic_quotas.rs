@@ -25,8 +25,10 @@ const MIB: u64 = 1 << 20;
 const LARGE: usize = 600_000;
 
 pub(super) fn quota(pattern: &str, set: impl FnOnce(&mut ChangeTopicQuota)) -> ChangeTopicQuota {
-    let mut change = ChangeTopicQuota::default();
-    change.pattern = Text::clipped(pattern);
+    let mut change = ChangeTopicQuota {
+        pattern: Text::clipped(pattern),
+        ..ChangeTopicQuota::default()
+    };
     set(&mut change);
     change
 }

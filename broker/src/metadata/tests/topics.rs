@@ -475,8 +475,8 @@ fn retention_continues_when_one_partition_lacks_space() {
         let first = draft(stuck, 0, &["old".into()], false);
         publish(&broker.partition(stuck, 0), first).await.unwrap();
         let (topic, partition) = overfilled(&broker, create("large", 1)).await;
-        // Space is reserved after eight small flushes in a row.
-        for sequence in 30..38 {
+        // Space is reserved after eight small flushes in a row, and the journal takes the first 16.
+        for sequence in 30..60 {
             let small = draft(topic, sequence, &["small".into()], false);
             publish(&partition, small).await.unwrap();
         }

@@ -275,11 +275,12 @@ impl EnrolledReplicas {
             self.enrol_leader(group, ticked);
         }
         for (broker, sent) in &mut self.sent {
-            let mut heartbeat = BrokerHeartbeat::default();
-            heartbeat.tick = self.now;
-            heartbeat.checksum = sent.set.checksum;
-            heartbeat.removed = within_set(std::mem::take(&mut sent.removed));
-            heartbeat.added = within_set(std::mem::take(&mut sent.added));
+            let heartbeat = BrokerHeartbeat {
+                tick: self.now,
+                checksum: sent.set.checksum,
+                removed: within_set(std::mem::take(&mut sent.removed)),
+                added: within_set(std::mem::take(&mut sent.added)),
+            };
             let frame = HeartbeatFrame::Heartbeat(heartbeat);
             self.outgoing.push((*broker, frame));
         }
@@ -364,9 +365,11 @@ impl EnrolledReplicas {
                 received.unenrolled.insert(added.group);
             }
         }
-        let mut reply = BrokerHeartbeatReply::default();
-        reply.tick = heartbeat.tick;
-        reply.matches = received.set.checksum == heartbeat.checksum;
+        let mut reply = BrokerHeartbeatReply {
+            tick: heartbeat.tick,
+            matches: received.set.checksum == heartbeat.checksum,
+            ..BrokerHeartbeatReply::default()
+        };
         if !reply.matches {
             let all = received.set.groups();
             self.remove_received(from, all, ticked);

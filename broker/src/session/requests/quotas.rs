@@ -64,13 +64,14 @@ pub(super) fn list(session: &Session, wanted: &ListQuotas) -> QuotaList {
 
 pub(super) fn add_topic_quotas(session: &Session, wanted: &ListQuotas, reply: &mut TaggedReply) {
     if wanted.principals.as_str().is_empty() {
-        let mut list = TopicQuotaList::default();
-        list.quotas = Bounded::clipped(
-            session
-                .service()
-                .metadata()
-                .topic_quotas_for(session.identity()),
-        );
+        let list = TopicQuotaList {
+            quotas: Bounded::clipped(
+                session
+                    .service()
+                    .metadata()
+                    .topic_quotas_for(session.identity()),
+            ),
+        };
         reply.add(&list);
     }
 }

@@ -251,14 +251,15 @@ pub(super) fn add_census(
     let omitted: Vec<_> = omitted
         .map(|topic| OmittedTopic::new(topic.id, topic.name.to_text(), topic.partition_count()))
         .collect();
-    let mut census = TopicCensus::default();
-    census.now_us = session.now_micros();
-    census.feature_level = session.service().metadata().feature_level();
-    census.omitted_partitions = omitted
-        .iter()
-        .map(|topic| u64::from(topic.partitions))
-        .sum();
-    census.omitted = Bounded::clipped(omitted);
+    let census = TopicCensus {
+        now_us: session.now_micros(),
+        feature_level: session.service().metadata().feature_level(),
+        omitted_partitions: omitted
+            .iter()
+            .map(|topic| u64::from(topic.partitions))
+            .sum(),
+        omitted: Bounded::clipped(omitted),
+    };
     reply.add(&census);
 }
 

@@ -70,12 +70,14 @@ pub(super) fn check(quota: &Definition) -> Result<(), String> {
             remove: false,
         });
     };
-    let mut change = ChangeTopicQuota::default();
-    change.pattern = Text::try_from(pattern).map_err(too_long)?;
-    change.bytes = limit(quota, "bytes").flatten();
-    change.topics = limit(quota, "topics").flatten();
-    change.partitions = limit(quota, "partitions").flatten();
-    change.min_replicas = limit(quota, "min_replicas").flatten();
+    let change = ChangeTopicQuota {
+        pattern: Text::try_from(pattern).map_err(too_long)?,
+        bytes: limit(quota, "bytes").flatten(),
+        topics: limit(quota, "topics").flatten(),
+        partitions: limit(quota, "partitions").flatten(),
+        min_replicas: limit(quota, "min_replicas").flatten(),
+        ..ChangeTopicQuota::default()
+    };
     check_topic_quota(&change)
 }
 

@@ -121,8 +121,10 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         let failure = Failure::usage("--point names a point of one backup");
         return Err(failure.with_help("with several sources, use --until"));
     }
-    let mut options = RestoreOptions::default();
-    options.topics = patterns(&arguments.topics)?;
+    let mut options = RestoreOptions {
+        topics: patterns(&arguments.topics)?,
+        ..RestoreOptions::default()
+    };
     options.rename.clone_from(&arguments.rename);
     options.allow_empty = arguments.allow_empty;
     options.rules = arguments.rules;

@@ -37,20 +37,22 @@ pub(crate) struct S3Arguments {
 
 impl S3Arguments {
     pub(crate) fn store(&self, location: &str) -> Result<Store, Failure> {
-        let mut options = S3Options::default();
-        options.endpoint = first_of(
-            self.s3_endpoint.as_ref(),
-            &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
-        );
-        options.region = first_of(
-            self.s3_region.as_ref(),
-            &["AWS_REGION", "AWS_DEFAULT_REGION"],
-        );
-        options.keys = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
-        options.session_token = variable("AWS_SESSION_TOKEN");
-        options.instance_role = self.s3_instance_role;
-        options.metadata_endpoint = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")
-            .map(|url| url.trim_end_matches('/').to_owned());
+        let mut options = S3Options {
+            endpoint: first_of(
+                self.s3_endpoint.as_ref(),
+                &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
+            ),
+            region: first_of(
+                self.s3_region.as_ref(),
+                &["AWS_REGION", "AWS_DEFAULT_REGION"],
+            ),
+            keys: variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY")),
+            session_token: variable("AWS_SESSION_TOKEN"),
+            instance_role: self.s3_instance_role,
+            metadata_endpoint: variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")
+                .map(|url| url.trim_end_matches('/').to_owned()),
+            ..S3Options::default()
+        };
         if location.starts_with("s3://") {
             options.credentials = self.credentials(variable)?;
         }

@@ -19,9 +19,7 @@ pub(crate) struct CallLog {
 
 impl CallLog {
     pub(super) fn new(planned: bool, wait_max: Option<Duration>) -> Self {
-        let mut promises = CallPromises::default();
-        promises.planned = planned;
-        promises.wait_max = wait_max;
+        let promises = CallPromises { planned, wait_max };
 
         Self {
             checker: Arc::new(Mutex::new(CallChecker::new(promises))),

@@ -111,7 +111,7 @@ impl Assigned {
         }
 
         let untried = retry_at.is_some();
-        let next = match &mut state.order {
+        let next = match &state.order {
             _ if untried => self.choose(state, now, 0, taking),
             Order::Queue(_) => self.choose(state, now, u32::MAX, taking),
             Order::Partitioned(partitioned) => {

@@ -25,7 +25,7 @@ pub(super) struct RetryTurn {
 }
 
 impl RetryTurn {
-    pub(super) fn of(partitioned: &mut PartitionedState, now: Duration) -> Self {
+    pub(super) fn of(partitioned: &PartitionedState, now: Duration) -> Self {
         Self {
             attempts_max: partitioned.retry_budget.attempts_max(now),
             spent_until: partitioned.retry_budget.spent_until(),

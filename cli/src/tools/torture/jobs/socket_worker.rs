@@ -55,7 +55,7 @@ impl ResumedStream for SocketWorker {
 
 impl SocketWorker {
     /// Returns what holds the jobs of this connection.
-    async fn join(&mut self, socket: &mut GatewaySocket) -> Result<JobHold, AttemptError> {
+    async fn join(&self, socket: &mut GatewaySocket) -> Result<JobHold, AttemptError> {
         let WorkerGroup { name, topic, .. } = &self.running.group;
         let plain = json!({"type": "join", "group": name, "topics": [topic], "max": SLOTS});
         let refuse = |event: &Value| Err(AttemptError::unexpected(event));
