@@ -41,11 +41,14 @@ async fn publish(client: &Client, values: &mut Values, rounds: std::ops::Range<u
     }
 }
 
+fn passes(brokers: &Brokers, id: u16) -> usize {
+    brokers.stderr(id).matches("compacted a log").count()
+}
+
 /// Waits until a broker has compacted its log this often.
 async fn compacted(brokers: &Brokers, id: u16, times: usize) {
     eventually("the log is compacted", async || {
-        let log = brokers.stderr(id);
-        (log.matches("compacted a log").count() >= times).then_some(())
+        (passes(brokers, id) >= times).then_some(())
     })
     .await;
 }
@@ -127,8 +130,10 @@ async fn newest_values_stay_on_every_broker() {
     let leader = brokers.leader(&client, "users", 0).await;
     let away = leader % 3 + 1;
     brokers.kill(away).await;
+    // A slow publisher has had more than one pass already.
+    let before = passes(&brokers, leader);
     publish(&client, &mut values, 40..80).await;
-    compacted(&brokers, leader, 2).await;
+    compacted(&brokers, leader, before + 1).await;
     brokers.restart(away).await;
     eventually("the broker receives a snapshot", async || {
         let log = brokers.stderr(away);

@@ -13,6 +13,8 @@ use quorate_tests::{Brokers, ClusterPlan, eventually};
 use crate::operator::{Operator, contents, stored};
 
 const BROKERS: [u16; 3] = [1, 2, 3];
+/// A broker notices that the directory of a killed one is a copy.
+const UNPACKED: &[&str] = &["--accept-copy"];
 const ORDERS_PER_PARTITION: u64 = 150;
 /// The first release with consumer groups, compacted topics and access rules.
 const WITH_GROUPS: u16 = 2;
@@ -45,13 +47,13 @@ async fn crash_around_the_raise(brokers: &mut Brokers, minor: u16) {
 
     // Without a majority, it cannot get further.
     brokers
-        .kill_when_logged(&[1], "waiting for the metadata group")
+        .kill_when_logged(&[1], UNPACKED, "waiting for the metadata group")
         .await;
     assert_eq!(fs::read(&level_file).ok(), stored_level);
 
     if minor < LEVEL_MIN {
         let raised = "the cluster has a new feature level";
-        brokers.kill_when_logged(&BROKERS, raised).await;
+        brokers.kill_when_logged(&BROKERS, UNPACKED, raised).await;
         // The file follows the log, so a crash may leave the old one.
         match (stored_level, level_file.exists()) {
             (Some(text), _) => fs::write(&level_file, text).unwrap(),
@@ -105,7 +107,7 @@ async fn check_rules_and_quotas(client: &Client, minor: u16) {
         .iter()
         .map(|rule| format!("{} {} {}", rule.principals, rule.actions, rule.on))
         .collect();
-    let expected = ["* all *", "client/shop publish orders"];
+    let expected = ["* all,monitor *", "client/shop publish orders"];
     assert_eq!(rules, expected[..if minor < WITH_GROUPS { 1 } else { 2 }]);
 
     let quotas = admin.quotas().await.unwrap().quotas;
@@ -147,7 +149,7 @@ async fn check_release(minor: u16) {
     let operator = Operator::new();
     let mut brokers = unpack(minor, &operator);
     crash_around_the_raise(&mut brokers, minor).await;
-    brokers.restart_all().await;
+    brokers.start_with(&BROKERS, UNPACKED).await;
 
     let client = brokers.client().await;
     let status = client.admin().cluster_status().await.unwrap();

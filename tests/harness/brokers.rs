@@ -172,14 +172,14 @@ impl Brokers {
         }
     }
 
-    /// Starts brokers, and kills them as soon as one of them logs `text`.
-    pub async fn kill_when_logged(&mut self, ids: &[u16], text: &str) {
+    /// Starts brokers with these arguments, and kills them as soon as one of them logs `text`.
+    pub async fn kill_when_logged(&mut self, ids: &[u16], arguments: &[&str], text: &str) {
         let count = |brokers: &Self| -> usize {
             let logs = ids.iter().map(|id| brokers.stderr(*id));
             logs.map(|log| log.matches(text).count()).sum()
         };
         let before = count(self);
-        self.launch(ids, &[]);
+        self.launch(ids, arguments);
         eventually(text, async || (count(self) > before).then_some(())).await;
         self.kill_all().await;
     }

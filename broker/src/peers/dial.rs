@@ -119,18 +119,14 @@ pub(crate) async fn connect(
         incarnation: ack.incarnation,
         starts,
     };
-    let levels = hub.feature_levels();
-    let fits = greeting::check_ack(&hub.config, &levels, peer.id, &ack).and_then(|()| {
+    {
         // The member record may have changed during the handshake.
         let member = peer.member.lock().clone();
         let mut history = peer.history.lock();
-        history.check(&member, &identity, hub.environment.known.get(peer.id))?;
+        history
+            .check(&member, &identity, hub.environment.known.get(peer.id))
+            .map_err(|rejection| refuse(&connection, rejection))?;
         history.set_storage(identity.storage);
-        Ok(())
-    });
-    if let Err(rejection) = fits {
-        connection.close(rejection.code, &rejection.text);
-        return Err(Disconnect::Unaccepted(rejection));
     }
     peer.health
         .lock()
@@ -141,6 +137,12 @@ pub(crate) async fn connect(
         receiver,
         incarnation: identity.incarnation,
     })
+}
+
+/// Closes the connection to a peer that this broker does not accept.
+fn refuse(connection: &PeerConnection, rejection: Rejection) -> Disconnect {
+    connection.close(rejection.code, &rejection.text);
+    Disconnect::Unaccepted(rejection)
 }
 
 /// Sends this broker's greeting on a new control stream and receives the peer's.
@@ -177,6 +179,9 @@ async fn greet(
     }
     let ack = PeerHelloAck::decode_frame(&frame.header, &frame.body)
         .map_err(|error| invalid_response(&error))?;
+    // First, because a broker of an early release sends no starts.
+    greeting::check_ack(&hub.config, &hub.feature_levels(), peer.id, &ack)
+        .map_err(|rejection| refuse(connection, rejection))?;
     // Until the peer has answered the greeting, only small frames are accepted.
     receiver.set_limits(PeerConnection::LIMITS);
     match starts::receive(&mut receiver).await {

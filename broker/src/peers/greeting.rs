@@ -160,23 +160,22 @@ pub(crate) fn starts(config: &Config) -> PeerStarts {
 /// Checks that there is a feature level at which both brokers can work.
 fn check_levels(one: (BrokerId, &Levels), other: (BrokerId, &Levels)) -> Result<(), Rejection> {
     for ((ahead, cluster), (behind, supported)) in [(one, other), (other, one)] {
-        if *supported.end() < LEVEL_MIN {
-            let text = format!(
-                "broker {behind} runs a version of Quorate before {OLDEST_RELEASE}: upgrade all \
-                 brokers to {OLDEST_RELEASE} first, or stop all of them and start each with the \
-                 version of broker {ahead}"
-            );
-            return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
-        }
-        if cluster.start() > supported.end() {
-            let text = format!(
-                "the cluster of broker {ahead} has feature level {}, broker {behind} supports at most \
-                 {}: install the version of broker {ahead} on it",
-                cluster.start(),
-                supported.end()
-            );
-            return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
-        }
+        let (level, newest) = (*cluster.start(), *supported.end());
+        let text = if level > newest {
+            format!(
+                "the cluster of broker {ahead} has feature level {level}, broker {behind} supports at most \
+                 {newest}: install the version of broker {ahead} on it"
+            )
+        } else if newest < LEVEL_MIN {
+            format!(
+                "broker {behind} runs a version before {OLDEST_RELEASE}: go back on broker {ahead} and upgrade all \
+                 to {OLDEST_RELEASE} first; or stop all brokers and start each with the version of broker {ahead}, \
+                 which cannot be undone"
+            )
+        } else {
+            continue;
+        };
+        return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
     }
     Ok(())
 }
@@ -301,9 +300,15 @@ mod tests {
     #[test]
     fn older_broker_is_refused_with_both_ways_to_upgrade() {
         for newest in 1..LEVEL_MIN {
-            let text = refusal(&(9..=10), newest).unwrap();
-            assert!(text.starts_with("broker 2 runs a version of Quorate before 0.9"));
-            assert!(text.contains("to 0.9 first, or stop all of them"), "{text}");
+            let text = refusal(&(newest..=10), newest).unwrap();
+            assert!(text.starts_with("broker 2 runs a version before 0.9: go back on broker 1"));
+            assert!(text.contains("to 0.9 first; or stop all brokers"), "{text}");
+
+            let raised = refusal(&(9..=10), newest).unwrap();
+            assert!(
+                raised.ends_with("install the version of broker 1 on it"),
+                "{raised}"
+            );
         }
     }
 }

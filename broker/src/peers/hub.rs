@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use quorate_protocol::{BrokerId, ErrorCode, LEVEL_MIN};
+use quorate_protocol::{BrokerId, ErrorCode};
 use tokio::sync::{Notify, watch};
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
@@ -54,7 +54,7 @@ impl Hub {
     pub(crate) fn new(config: Config, endpoint: PeerEndpoint, environment: Environment) -> Self {
         let started = environment.clock.monotonic();
         Self {
-            feature_level: AtomicU16::new(LEVEL_MIN.max(*config.feature_levels.start())),
+            feature_level: AtomicU16::new(*config.feature_levels.start()),
             own_stall: Mutex::new(OwnStall::new(started, config.timings.reach_period())),
             started,
             config,

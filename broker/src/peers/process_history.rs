@@ -65,13 +65,14 @@ impl ProcessHistory {
         if known.is_some_and(|known| known != identity.storage) {
             return Err(unknown_storage(member.id));
         }
+        // First, because a replaced process also lacks the start of its successor.
+        if self.fenced.contains(&identity.incarnation) {
+            return Err(fenced(member.id));
+        }
         let start = start.filter(|start| start.storage == identity.storage);
         let lacks = |start: KnownStart| identity.starts.includes(start.start) == Some(false);
         if start.is_some_and(lacks) || identity.starts.current().number < self.count {
             return Err(older_copy(member.id));
-        }
-        if self.fenced.contains(&identity.incarnation) {
-            return Err(fenced(member.id));
         }
         Ok(())
     }

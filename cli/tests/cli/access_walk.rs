@@ -454,6 +454,7 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
                     | Op::RETRY_JOB
                     | Op::FINISH_JOB
                     | Op::PARK_JOB
+                    | Op::RESET_GROUP
                     | Op::REPLAY_GROUP
                     | Op::ADD_GROUP_TOPIC)
             ) =>

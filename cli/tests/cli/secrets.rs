@@ -66,7 +66,7 @@ impl UnusableKeys {
             (
                 "glued",
                 key.replace("KEY-----\n", "KEY----").into_bytes(),
-                "cut off",
+                "no private key",
             ),
             ("truncated", half.into(), "cut off"),
             ("empty", Vec::new(), "empty"),

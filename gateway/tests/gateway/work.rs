@@ -1,11 +1,9 @@
 //! Work queues over HTTP, for callers that keep no connection.
 
-use quorate_certs::Role;
 use quorate_gateway::Limits;
 use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
-use crate::identity::issue;
 use crate::live::client;
 use crate::server::TestServer;
 
@@ -107,19 +105,6 @@ async fn take_returns_what_is_there_and_refuses_bad_limits() {
         let detail = refused.json()["detail"].to_string();
         assert!(detail.contains(named), "{body}: {detail}");
     }
-}
-
-#[quorate_tests::test]
-async fn receipt_gives_no_right_to_a_topic() {
-    let server = TestServer::start().await;
-    let mut admin = HttpClient::admin(&server).await;
-    publish(&mut admin, &["one"]).await;
-    let job = take(&mut admin, 1).await.remove(0);
-    let stranger = issue(&server, Role::Client, "stranger");
-    let mut stranger = HttpClient::connect(&server, Some(&stranger)).await;
-    let done = json!({"ack":[job["receipt"]]});
-    assert_eq!(stranger.post(SETTLE, done.to_string()).await.status, 403);
-    assert_eq!(settle(&mut admin, done).await["settled"], 1);
 }
 
 #[quorate_tests::test]

@@ -17,18 +17,22 @@ mod section;
 
 use std::path::Path;
 
-use rustls_pki_types::pem::SectionKind;
 use rustls_pki_types::{
     CertificateDer, CertificateRevocationListDer, CertificateSigningRequestDer, PrivateKeyDer,
 };
 
-use crate::section::{BYTE_ORDER_MARK, of_type};
+use crate::section::BYTE_ORDER_MARK;
 
 pub use crate::error::PemError;
 pub use crate::file::{FILE_BYTES_MAX, read_at_most, read_file, read_text_file};
 pub use crate::permissions::check_key_permissions;
 pub use crate::platform::sync_directory;
 pub use crate::replacement::Replacement;
+
+const CERTIFICATE_LABEL: &str = "BEGIN CERTIFICATE";
+const LIST_LABEL: &str = "X509 CRL";
+const KEY_LABEL: &str = "PRIVATE KEY";
+const REQUEST_LABEL: &str = "CERTIFICATE REQUEST";
 
 /// How the text of a private key begins: as PEM, as PEM in base64, and as DER in base64 (common
 /// kinds of PKCS #8 and SEC 1).
@@ -43,15 +47,12 @@ const KEY_TEXT_BYTES_MIN: usize = 60;
 /// at all.
 pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let text = String::from_utf8_lossy(text);
-    let found: Vec<_> = of_type(&section::all(&text)?).collect();
-    if !found.is_empty() {
-        return Ok(found);
+    let found: Vec<_> = section::read(&text, CERTIFICATE_LABEL).collect::<Result<_, _>>()?;
+    if found.is_empty() {
+        Err(no_certificate(&text))
+    } else {
+        Ok(found)
     }
-    Err(match format_problem(&text, PemError::BINARY_CERTIFICATE) {
-        Some(problem) => problem,
-        None if text.contains("PRIVATE KEY-----") => PemError::KEY_FOR_CERTIFICATE,
-        None => PemError::NO_CERTIFICATE,
-    })
 }
 
 /// Like [`certificates`], for a file of trusted CAs.
@@ -59,8 +60,7 @@ pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErro
 /// # Errors
 /// Also if the file has a revocation list: its owner would rely on a list that nothing reads.
 pub fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let sections = section::all(&String::from_utf8_lossy(text))?;
-    if sections.iter().any(|(kind, _)| *kind == SectionKind::Crl) {
+    if section::has(&String::from_utf8_lossy(text), LIST_LABEL) {
         Err(PemError::LIST_AMONG_AUTHORITIES)
     } else {
         certificates(text)
@@ -81,13 +81,12 @@ pub fn revocation_lists(
     PemError,
 > {
     let text = String::from_utf8_lossy(text);
-    let sections = section::all(&text)?;
-    let lists: Vec<_> = of_type(&sections).collect();
+    let lists: Vec<_> = section::read(&text, LIST_LABEL).collect::<Result<_, _>>()?;
     if lists.is_empty() {
         return Err(format_problem(&text, PemError::BINARY_LIST).unwrap_or(PemError::NO_LIST));
     }
 
-    let certificates: Vec<_> = of_type(&sections).collect();
+    let certificates: Vec<_> = section::read(&text, CERTIFICATE_LABEL).collect::<Result<_, _>>()?;
     if has_remains(&text, lists.len() + certificates.len()) {
         return Err(PemError::OTHER_THAN_LISTS);
     }
@@ -105,7 +104,9 @@ fn has_remains(text: &str, sections: usize) -> bool {
 /// # Errors
 /// The file has no certificate, or it is invalid.
 pub fn certificate(text: &[u8]) -> Result<CertificateDer<'static>, PemError> {
-    certificates(text).map(|mut all| all.swap_remove(0))
+    let text = String::from_utf8_lossy(text);
+    let first = section::read(&text, CERTIFICATE_LABEL).next();
+    first.unwrap_or_else(|| Err(no_certificate(&text)))
 }
 
 /// The first certificate signing request in the text of a file.
@@ -114,11 +115,11 @@ pub fn certificate(text: &[u8]) -> Result<CertificateDer<'static>, PemError> {
 /// The file has no request, or it cannot be read.
 pub fn signing_request(text: &[u8]) -> Result<CertificateSigningRequestDer<'static>, PemError> {
     // The label that keytool and certreq write (RFC 7468 §7).
-    let text =
-        String::from_utf8_lossy(text).replace("NEW CERTIFICATE REQUEST", "CERTIFICATE REQUEST");
-    let request = of_type(&section::all(&text)?).next();
-    request
-        .ok_or_else(|| format_problem(&text, PemError::NO_REQUEST).unwrap_or(PemError::NO_REQUEST))
+    let text = String::from_utf8_lossy(text).replace("NEW CERTIFICATE REQUEST", REQUEST_LABEL);
+    let first = section::read(&text, REQUEST_LABEL).next();
+    first.ok_or_else(|| {
+        format_problem(&text, PemError::NO_REQUEST).unwrap_or(PemError::NO_REQUEST)
+    })?
 }
 
 /// The first private key in the text of a file.
@@ -127,14 +128,14 @@ pub fn signing_request(text: &[u8]) -> Result<CertificateSigningRequestDer<'stat
 /// The file has no private key, or it cannot be read, for example because it is encrypted.
 pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     let text = String::from_utf8_lossy(text);
-    let key = of_type(&section::all(&text)?).next();
-    key.ok_or_else(|| match format_problem(&text, PemError::BINARY_KEY) {
+    let first = section::read(&text, KEY_LABEL).next();
+    first.ok_or_else(|| match format_problem(&text, PemError::BINARY_KEY) {
         Some(problem) => problem,
-        None if text.contains("ENCRYPTED PRIVATE KEY-----") => PemError::ENCRYPTED,
-        None if text.contains("PRIVATE KEY-----") => PemError::OTHER_KEY,
-        None if text.contains("CERTIFICATE-----") => PemError::CERTIFICATE_FOR_KEY,
+        None if section::has(&text, "ENCRYPTED PRIVATE KEY") => PemError::ENCRYPTED,
+        None if section::has(&text, KEY_LABEL) => PemError::OTHER_KEY,
+        None if section::has(&text, CERTIFICATE_LABEL) => PemError::CERTIFICATE_FOR_KEY,
         None => PemError::NO_KEY,
-    })
+    })?
 }
 
 /// The CAs in `text`, followed by those of `offered` that it lacks. `None` if it lacks none.
@@ -166,6 +167,14 @@ pub fn is_content(path: &Path) -> bool {
         || text.len() >= KEY_TEXT_BYTES_MIN
             && KEY_TEXTS.iter().any(|start| text.starts_with(start))
             && text.bytes().all(is_base64)
+}
+
+fn no_certificate(text: &str) -> PemError {
+    match format_problem(text, PemError::BINARY_CERTIFICATE) {
+        Some(problem) => problem,
+        None if section::has(text, KEY_LABEL) => PemError::KEY_FOR_CERTIFICATE,
+        None => PemError::NO_CERTIFICATE,
+    }
 }
 
 /// The error if the file's format is why a section is missing. `binary` is that for DER.
@@ -215,6 +224,19 @@ mod tests {
     }
 
     #[test]
+    fn unusable_section_of_another_kind_is_ignored() {
+        let header = "KEY-----\nProc-Type: 4,ENCRYPTED\n\n";
+        let encrypted = KEY.replacen("KEY-----\n", header, 1);
+        let found = certificates(format!("{CERTIFICATE}{encrypted}").as_bytes());
+        assert_eq!(found.unwrap().len(), 1);
+
+        let cut = CERTIFICATE.split_at(32).0;
+        for text in [format!("{cut}\n{KEY}"), format!("{KEY}{cut}")] {
+            assert_eq!(private_key(text.as_bytes()).map(drop), Ok(()), "{text}");
+        }
+    }
+
+    #[test]
     fn all_certificates_of_a_bundle_are_read() {
         let mark = "\u{feff}";
         let glued = CERTIFICATE.trim_end();
@@ -236,7 +258,6 @@ mod tests {
         assert_eq!(certificates(commented.as_bytes()).unwrap().len(), 1);
         let cut = format!("{CERTIFICATE}{}", CERTIFICATE.split_at(40).0);
         assert_eq!(certificate_error(cut), PemError::TRUNCATED);
-        // The library joins a section without an end to the next one.
         let unended = format!("-----BEGIN CERTIFICATE-----\nMAQCAgEI\n{CERTIFICATE}");
         assert_eq!(certificate_error(unended), PemError::TRUNCATED);
     }
@@ -253,7 +274,7 @@ mod tests {
             ("0\u{3}\u{2}".to_owned(), PemError::BINARY_LIST),
             (CERTIFICATE.to_owned(), PemError::NO_LIST),
             (after_list(list.split_at(30).0), PemError::TRUNCATED),
-            (after_list(list.split_at(15).0), PemError::TRUNCATED),
+            (after_list(list.split_at(15).0), PemError::OTHER_THAN_LISTS),
             (after_list(list.split_at(5).1), PemError::OTHER_THAN_LISTS),
             (after_list("0\u{3}\u{2}"), PemError::OTHER_THAN_LISTS),
             (after_list(KEY), PemError::OTHER_THAN_LISTS),
@@ -292,6 +313,7 @@ mod tests {
             (CERTIFICATE.to_owned(), PemError::CERTIFICATE_FOR_KEY),
             (KEY.replace("PRIVATE", "PUBLIC"), PemError::NO_KEY),
             ("MAMCAQc=".to_owned(), PemError::NO_KEY),
+            (format!("# {KEY}"), PemError::NO_KEY),
         ] {
             assert_eq!(key_error(&text), expected, "{text}");
         }

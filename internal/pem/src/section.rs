@@ -8,42 +8,65 @@ use crate::error::PemError;
 pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
 const DASHES: &str = "-----";
 
-/// The kind of a section, and its content in DER.
-pub(crate) type Section = (SectionKind, Vec<u8>);
-
-/// All sections of the kinds that TLS knows. The errors of the library quote lines of the text, so
-/// only their kind is kept.
-pub(crate) fn all(text: &str) -> Result<Vec<Section>, PemError> {
-    let read = |section: Result<Section, _>| match section {
-        Ok(section) => check_length(&section.1).map(|()| section),
-        Err(_) if text.contains("-----\\") => Err(PemError::ESCAPED),
-        Err(_) if text.contains(",ENCRYPTED") => Err(PemError::ENCRYPTED),
-        Err(pem::Error::MissingSectionEnd { .. }) => Err(PemError::TRUNCATED),
-        Err(_) => Err(PemError::DAMAGED),
-    };
-    Section::pem_slice_iter(one_marker_per_line(text).as_bytes())
-        .map(read)
-        .collect()
+/// The sections whose label ends with `label`, in their order. Damage in other sections does not
+/// count, so a key and its certificate may share a file.
+pub(crate) fn read<T: PemObject>(
+    text: &str,
+    label: &str,
+) -> impl Iterator<Item = Result<T, PemError>> {
+    labelled(text, label).filter_map(|section| {
+        // The errors of the library quote lines of the text, so only their kind is kept.
+        let error = match <(SectionKind, Vec<u8>)>::from_pem_slice(section.as_bytes()) {
+            Ok((kind, der)) => {
+                return check_length(&der)
+                    .map(|()| T::from_pem(kind, der))
+                    .transpose();
+            }
+            Err(pem::Error::NoItemsFound) => return None,
+            Err(_) if section.contains('\\') => PemError::ESCAPED,
+            Err(_) if section.contains(",ENCRYPTED") => PemError::ENCRYPTED,
+            Err(pem::Error::MissingSectionEnd { .. }) => PemError::TRUNCATED,
+            Err(_) => PemError::DAMAGED,
+        };
+        Some(Err(error))
+    })
 }
 
-/// The library skips a section whose first line does not begin with its marker, without an error.
-/// A bundle would lose a CA after a byte-order mark, or where files were joined without a newline.
-fn one_marker_per_line(text: &str) -> String {
-    let mut lines = String::with_capacity(text.len());
+/// Whether the label of a section ends with `label`.
+pub(crate) fn has(text: &str, label: &str) -> bool {
+    labelled(text, label).next().is_some()
+}
+
+fn labelled(text: &str, label: &str) -> impl Iterator<Item = String> {
+    let end = format!("{label}{DASHES}");
+    let sections = split(text).into_iter();
+    sections.filter(move |section| {
+        section
+            .lines()
+            .next()
+            .is_some_and(|first| first.ends_with(&end))
+    })
+}
+
+/// The text from each BEGIN marker to the next, with every marker on a line of its own. The library
+/// skips a section whose line does not begin with the marker, without an error. A bundle would lose
+/// a CA after a byte-order mark, or where files were joined without a newline.
+fn split(text: &str) -> Vec<String> {
+    let mut sections: Vec<String> = Vec::new();
     for line in text.replace(BYTE_ORDER_MARK, "").split(['\n', '\r']) {
         // Other text before a marker makes a comment of it.
-        let parts = if line.trim_start().starts_with(DASHES) {
-            usize::MAX
-        } else {
-            1
-        };
-        for part in line.splitn(parts, DASHES) {
-            let is_marker = parts > 1 && (part.starts_with("BEGIN ") || part.starts_with("END "));
-            let dashes = if is_marker { DASHES } else { "" };
-            lines.extend([dashes, part, dashes, "\n"]);
+        let has_markers = line.trim_start().starts_with(DASHES);
+        for part in line.split(DASHES) {
+            let begins = has_markers && part.starts_with("BEGIN ");
+            let is_marker = begins || part.starts_with("END ");
+            sections.extend(begins.then(String::new));
+            if let Some(section) = sections.last_mut() {
+                let dashes = if is_marker { DASHES } else { "" };
+                section.extend([dashes, part, dashes, "\n"]);
+            }
         }
     }
-    lines
+    sections
 }
 
 /// Base64 without some of its lines is still valid, but DER declares its length.
@@ -57,10 +80,4 @@ fn check_length(der: &[u8]) -> Result<(), PemError> {
     };
     let is_whole = u32::try_from(content.len()) == Ok(length);
     is_whole.then_some(()).ok_or(PemError::TRUNCATED)
-}
-
-/// The contents of the sections that have this type.
-pub(crate) fn of_type<T: PemObject>(sections: &[Section]) -> impl Iterator<Item = T> {
-    let copies = sections.iter().cloned();
-    copies.filter_map(|(kind, der)| T::from_pem(kind, der))
 }

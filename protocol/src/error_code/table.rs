@@ -93,9 +93,9 @@ const TABLE: &[ErrorInfo] = table! {
     PROTOCOL_VIOLATION: "the peer violated the protocol",
         cause "A frame arrived where it is not allowed. One of the two programs has a defect.",
         fix "Update client and broker to current versions. If the error persists, report it with the text of the message.";
-    UNSUPPORTED_VERSION: "client and broker have no common protocol version",
+    UNSUPPORTED_VERSION: "the versions of the two sides do not work together",
         cause "One of the two is too old for the other.",
-        fix "Update the older one. The message names the versions that the broker supports.";
+        fix "Upgrade the older one, which the message names. Each release works with the one before and the one after it.";
     UNKNOWN_FRAME: "an unknown kind of frame is marked as critical",
         cause "The sender used a feature that the receiver does not support, and marked it as critical.",
         fix "Update the receiver to the version of the sender.";

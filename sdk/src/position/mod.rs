@@ -193,7 +193,9 @@ fn moment(text: &str) -> Result<Moment, String> {
             Ok(Moment::Ago(ago))
         }
         None => rfc3339::parse(text).map(Moment::At).ok_or_else(|| {
-            format!("`{text}` is not a time; write for example 2026-11-20T08:00:00Z or -1h")
+            format!(
+                "`{text}` is not a time since 1970; write for example 2026-11-20T08:00:00Z or -1h"
+            )
         }),
     }
 }

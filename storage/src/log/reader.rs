@@ -316,6 +316,9 @@ impl LogReader {
     ///
     /// # Errors
     /// As for [`Self::entries`].
+    ///
+    /// # Panics
+    /// Never: a blocking read has a result.
     pub fn roller_before(
         &self,
         index: LogIndex,

@@ -187,18 +187,6 @@ pub(crate) struct ReceiptAnswers {
 }
 
 impl ReceiptAnswers {
-    /// Answers of no remote worker.
-    #[cfg(test)]
-    pub(crate) const fn new(answers: AnswerLeases, dead_letters: DeadLetterWriter) -> Self {
-        Self {
-            answers,
-            mode: HoldMode::TAKE,
-            worker: None,
-            numbers: BTreeMap::new(),
-            dead_letters,
-        }
-    }
-
     /// For how long the held records are leased to their receipts.
     pub(crate) const fn hold(&self) -> Duration {
         Duration::from_millis(self.answers.hold_ms)

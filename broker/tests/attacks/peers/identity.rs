@@ -182,6 +182,7 @@ async fn older_process_with_the_same_id_is_fenced() {
     newer
         .greet(&PeerHello {
             incarnation: 7,
+            starts: 2,
             ..hello(2, 1)
         })
         .await;

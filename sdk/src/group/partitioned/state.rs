@@ -7,21 +7,21 @@ use quorate_protocol::internal::RetryBudget;
 use crate::group::partitioned::notice_queue::NoticeQueue;
 
 #[derive(Debug)]
-pub(in crate::group) struct PartitionedState {
+pub(crate) struct PartitionedState {
     /// The time for retries.
-    pub(in crate::group) retry_budget: RetryBudget,
+    pub(crate) retry_budget: RetryBudget,
     /// When the partitions are next searched for a due retry.
-    pub(in crate::group) retry_search_at: Duration,
+    pub(crate) retry_search_at: Duration,
     /// When the application has last answered a record.
-    pub(in crate::group) answered_at: Duration,
+    pub(crate) answered_at: Duration,
     /// When a handle timeout expired, unless the application has asked for a record since.
-    pub(in crate::group) overdue_since: Option<Duration>,
+    pub(crate) overdue_since: Option<Duration>,
     /// `None` unless the application reads notices.
-    pub(in crate::group) notices: Option<NoticeQueue>,
+    pub(crate) notices: Option<NoticeQueue>,
 }
 
 impl PartitionedState {
-    pub(in crate::group) fn new(now: Duration) -> Self {
+    pub(crate) fn new(now: Duration) -> Self {
         Self {
             retry_budget: RetryBudget::new(now),
             retry_search_at: Duration::ZERO,

@@ -26,15 +26,15 @@ pub(super) enum Interest {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::group) struct QueueState {
+pub(crate) struct QueueState {
     pub(super) interest: Interest,
     /// Whether the application last waited for a record that has not failed.
     pub(super) wants_untried: bool,
     /// Since when records have been ready for an application that has not polled again.
-    pub(in crate::group) offered: Option<Duration>,
+    pub(crate) offered: Option<Duration>,
     pub(super) batch: BatchFetch,
     /// How fast the application handles records.
-    pub(in crate::group) rate: RateMeter,
+    pub(crate) rate: RateMeter,
     /// How fast it takes records while many are in flight.
     pub(super) collecting: RateMeter,
     pub(super) occupation: Occupation,
@@ -43,13 +43,13 @@ pub(in crate::group) struct QueueState {
     /// Until when the answers of all brokers were last awaited for one record.
     pub(super) answers_awaited_until: Duration,
     /// When the turn of the current partition ends at the latest.
-    pub(in crate::group) turn_ends: Duration,
+    pub(crate) turn_ends: Duration,
     /// The number in the last receipt. `None` until a broker has allowed numbers.
-    pub(in crate::group) last_receipt: Option<u64>,
+    pub(crate) last_receipt: Option<u64>,
 }
 
 impl QueueState {
-    pub(in crate::group) fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         if self.batch.wanted > 0 && !self.wants_record() {
             return Err(Error::defect(
                 "an application without interest wants no batch",
@@ -71,7 +71,7 @@ impl QueueState {
     }
 
     /// Notes that a record is no longer in flight.
-    pub(in crate::group) fn note_finished(&mut self) {
+    pub(crate) fn note_finished(&mut self) {
         if !self.wants_record() {
             self.occupation.note_full();
         }
@@ -79,7 +79,7 @@ impl QueueState {
 
     /// About how many records the application needs in a tenth of a second, or in a few round trips
     /// if that is longer.
-    pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
+    pub(crate) fn speed(&mut self, now: Duration) -> usize {
         let answered = self.rate.recent(now);
         // The answers for one batch come together, however long it has taken.
         let is_one_batch = self.batch.last_size >= answered.max(BATCH_MIN);

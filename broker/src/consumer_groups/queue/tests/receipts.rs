@@ -36,7 +36,13 @@ impl World {
                 hold_ms: 0,
                 park: false,
             };
-            let wanted = ReceiptAnswers::new(answers, DeadLetterWriter::Caller);
+            let wanted = ReceiptAnswers {
+                answers,
+                mode: HoldMode::TAKE,
+                worker: None,
+                numbers: Default::default(),
+                dead_letters: DeadLetterWriter::Caller,
+            };
             self.last_received += 1;
             let state = &mut self.leaders[0].state;
             let lost = state.settle_receipts(self.now, self.last_received, &wanted);
