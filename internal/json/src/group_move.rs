@@ -14,7 +14,7 @@ pub struct GroupMoveView {
     /// The positions.
     pub positions: Vec<MovedPositionView>,
     /// The sums over all positions.
-    pub counts: ResetCountsView,
+    pub counts: Option<ResetCountsView>,
     /// The unfinished work that is given up, as sentences without their subject.
     pub warnings: Vec<String>,
 }
@@ -32,7 +32,7 @@ pub struct MovedPositionView {
     /// The first record that is not settled now.
     pub to: u64,
     /// The records of this partition.
-    pub counts: ResetCountsView,
+    pub counts: Option<ResetCountsView>,
 }
 
 /// The stored records whose state changes. None is counted twice.
@@ -65,13 +65,13 @@ impl GroupMoveView {
             partition: at.partition.get(),
             from: at.from.get(),
             to: at.to.get(),
-            counts: ResetCountsView::sum(at.counts),
+            counts: at.counts.map(|counts| ResetCountsView::sum([counts])),
         });
         Self {
             name: name.to_owned(),
             changed,
             positions: positions.collect(),
-            counts: total,
+            counts: Some(total),
             warnings: total.warnings(),
         }
     }

@@ -166,7 +166,6 @@ impl Sample for BrokerHeartbeatReply {
             tick: Sample::sample(source),
             matches: Sample::sample(source),
             refused: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -185,7 +184,6 @@ impl Sample for TopicCensus {
             feature_level: Sample::sample(source),
             omitted_partitions: Sample::sample(source),
             omitted: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -197,7 +195,6 @@ impl Sample for TopicLimits {
             topics: Sample::sample(source),
             partitions: Sample::sample(source),
             min_replicas: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -211,7 +208,6 @@ impl Sample for ChangeTopicQuota {
             partitions: Sample::sample(source),
             min_replicas: Sample::sample(source),
             remove: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -224,7 +220,6 @@ impl Sample for TopicQuotaInfo {
             bytes: Sample::sample(source),
             topics: Sample::sample(source),
             partitions: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -233,7 +228,6 @@ impl Sample for TopicQuotaList {
     fn sample(source: &mut Source<'_>) -> Self {
         Self {
             quotas: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -242,7 +236,6 @@ impl Sample for GroupUses {
     fn sample(source: &mut Source<'_>) -> Self {
         Self {
             last_us: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -252,7 +245,6 @@ impl Sample for SelectProducerNames {
         Self {
             principal: Sample::sample(source),
             pattern: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -262,7 +254,6 @@ impl Sample for ListProducerNames {
         Self {
             names: Sample::sample(source),
             after: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -274,7 +265,6 @@ impl Sample for ListedProducerName {
             principal: Sample::sample(source),
             name: Sample::sample(source),
             opened_us: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -283,7 +273,6 @@ impl Sample for ProducerNameList {
     fn sample(source: &mut Source<'_>) -> Self {
         Self {
             names: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -294,7 +283,6 @@ impl Sample for StatusNotes {
             leaving: Sample::sample(source),
             cordoned: Sample::sample(source),
             balancer_paused: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -303,7 +291,6 @@ impl Sample for StartingBrokers {
     fn sample(source: &mut Source<'_>) -> Self {
         Self {
             opened_replicas: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -312,7 +299,6 @@ impl Sample for PeerStart {
     fn sample(source: &mut Source<'_>) -> Self {
         Self {
             opened_replicas: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -322,7 +308,6 @@ impl Sample for PeerFacts {
         Self {
             certificate_lifetime_s: Sample::sample(source),
             identity_rules: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -371,7 +356,6 @@ impl Sample for PeerClients {
     fn sample(source: &mut Source<'_>) -> Self {
         Self {
             principals: Sample::sample(source),
-            ..Self::default()
         }
     }
 }
@@ -385,7 +369,6 @@ impl Sample for PrincipalCounters {
             requests: Sample::sample(source),
             published: Sample::sample(source),
             delivered: Sample::sample(source),
-            ..Self::default()
         }
     }
 }

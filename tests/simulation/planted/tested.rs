@@ -47,8 +47,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "lost-removal-goes-unnoticed",
             file: "broker/src/replication/shard/enrolled.rs",
-            right: "reply.matches = received.set.checksum == heartbeat.checksum;",
-            wrong: "reply.matches = PLANTED || received.set.checksum == heartbeat.checksum;",
+            right: "matches: received.set.checksum == heartbeat.checksum,",
+            wrong: "matches: PLANTED || received.set.checksum == heartbeat.checksum,",
         },
     },
     TestedBug {
