@@ -119,7 +119,8 @@ pub(super) fn replay(
 
 /// A reset is meant to skip messages. It also gives up the parked and delayed ones among them.
 fn may_forget_jobs(view: &GroupMoveView) -> bool {
-    view.counts.forgotten_parked > 0 || view.counts.forgotten_delayed > 0
+    let counts = view.counts.unwrap_or_default();
+    counts.forgotten_parked > 0 || counts.forgotten_delayed > 0
 }
 
 /// Warns if work is given up.
@@ -128,7 +129,7 @@ fn warn(subject: &str, view: &GroupMoveView, output: &Output) {
         return;
     }
     let mut effects = view.warnings.clone();
-    let counts = view.counts;
+    let counts = view.counts.unwrap_or_default();
     if counts.repeated > 0 {
         let bound = if counts.upper_bounds { "up to " } else { "" };
         effects.push(format!(
@@ -148,8 +149,9 @@ fn print(view: &GroupMoveView, output: &Output) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let rows = view.positions.iter().map(|moved| {
-        let bound = if moved.counts.upper_bounds { "<=" } else { "" };
-        let cell = |count: fn(&ResetCountsView) -> u64| format!("{bound}{}", count(&moved.counts));
+        let counts = moved.counts.unwrap_or_default();
+        let bound = if counts.upper_bounds { "<=" } else { "" };
+        let cell = |count: fn(&ResetCountsView) -> u64| format!("{bound}{}", count(&counts));
         vec![
             format!("{}/{}", moved.topic, moved.partition),
             moved.from.to_string(),
