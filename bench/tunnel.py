@@ -157,7 +157,7 @@ def latency(runner: Runner, enter: str, way: str, seconds: int) -> float:
 def compare(what: str, runs: int, measure: Callable[[str], float]) -> float:
     """Measures both ways by turns. Prints the medians, and returns the median ratio."""
     pairs = [(measure("direct"), measure("tunnel")) for _ in range(runs)]
-    direct, tunnel = (statistics.median(values) for values in zip(*pairs))
+    direct, tunnel = (statistics.median(values) for values in zip(*pairs, strict=True))
     ratios = [through / without for without, through in pairs]
     ratio = statistics.median(ratios)
     spread = f"{min(ratios):.2f} to {max(ratios):.2f}"

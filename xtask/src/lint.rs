@@ -30,11 +30,12 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "c",
-        about: "the warnings and the static analyser of GCC, on the scanner of the example shop",
+        about: "the warnings and the static analyser of GCC, on the shop's scanner and the driver in bench",
         action: || {
             let arguments = "-std=c11 -Wall -Wextra -Wpedantic -Wconversion -Werror -fanalyzer \
-                             -Iinclude -S -o /dev/null examples/shop/scanner/scanner.c";
-            run_if_installed(&mut task::command("gcc", arguments))
+                             -Iinclude -S -o /dev/null";
+            let check = |program| run_if_installed(task::command("gcc", arguments).arg(program));
+            C_PROGRAMS.into_iter().try_for_each(check)
         },
     },
     Task {
@@ -110,6 +111,10 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     },
 ];
 
+const C_PROGRAMS: [&str; 2] = [
+    "examples/shop/scanner/scanner.c",
+    "bench/interface_costs/drivers/driver.c",
+];
 /// The directories that are searched for shell scripts.
 const SHELL_DIRECTORIES: [&str; 8] = [
     ".ci",
@@ -240,7 +245,8 @@ fn node() -> Result {
     for arguments in [
         "node/node_modules/.bin/tsc -p xtask/api/node",
         "node/node_modules/.bin/eslint --max-warnings 0 \
-         --config examples/shop/eslint.config.js tests/last-release xtask/api/node",
+         --config examples/shop/eslint.config.js tests/last-release xtask/api/node \
+         bench/interface_costs",
     ] {
         task::run(&mut task::command("node", arguments))?;
     }

@@ -1,0 +1,1 @@
+"""The parts of bench/interfaces.py. `table` says what is measured, and `measurement` how."""

@@ -1,0 +1,1 @@
+"""The clients that are measured. `interface_costs.marks` describes what a driver does."""
