@@ -153,15 +153,31 @@ fn single_message_after_a_burst_does_not_gather() {
 #[test]
 fn batch_waits_an_eighth_of_a_long_round_trip() {
     let mut queue = queue(4096, Duration::ZERO);
-    push_at(&mut queue, &Message::new("a"), SECOND);
+    push_at(&mut queue, &Message::new("in flight"), SECOND);
+    assert_eq!(records(queue.next(SECOND, true)), Some(1));
+    let opened = SECOND + Duration::from_millis(4);
+    push_at(&mut queue, &Message::new("a"), opened);
+
     queue.set_round_trip(LONG_LINK - Duration::from_micros(1));
     assert!(matches!(queue.next(2 * SECOND, false), NextBatch::Nothing));
+
     queue.set_round_trip(Duration::from_millis(80));
     let due = SECOND + Duration::from_millis(10);
-    assert!(matches!(queue.next(SECOND, false), NextBatch::At(time) if time == due));
+    assert!(matches!(queue.next(opened, false), NextBatch::At(time) if time == due));
     assert_eq!(records(queue.next(due, false)), Some(1));
     push_at(&mut queue, &Message::new("b"), due);
     assert_eq!(records(queue.next(due, true)), Some(1));
+}
+
+#[test]
+fn rare_messages_do_not_wait_on_a_long_link() {
+    let mut queue = queue(4096, Duration::ZERO);
+    queue.set_round_trip(Duration::from_millis(40));
+
+    for now in (0..4).map(|number| SECOND + number * Duration::from_millis(10)) {
+        push_at(&mut queue, &Message::new("a"), now);
+        assert_eq!(records(queue.next(now, false)), Some(1));
+    }
 }
 
 #[test]
