@@ -233,7 +233,8 @@ fn part(bytes: Option<&[u8]>) -> (*const c_void, usize) {
 /// NUL-terminated copies of strings. Moving a `CString` does not move its text.
 #[derive(Default)]
 struct CStringStore {
-    header_names: Vec<CString>,
+    /// Each name is kept once, so a binding can decode it once for all records of a batch.
+    header_names: BTreeMap<Box<str>, CString>,
     /// Those of topics and brokers stay until the batch is freed, so an address always has the
     /// same name.
     names: BTreeMap<Arc<str>, CString>,
@@ -243,10 +244,12 @@ struct CStringStore {
 
 impl CStringStore {
     fn keep(&mut self, header_name: &str) -> *const c_char {
-        let text = until_nul(header_name);
-        let pointer = text.as_ptr();
-        self.header_names.push(text);
-        pointer
+        if let Some(kept) = self.header_names.get(header_name) {
+            return kept.as_ptr();
+        }
+
+        let kept = self.header_names.entry(header_name.into());
+        kept.or_insert(until_nul(header_name)).as_ptr()
     }
 
     fn topic_and_broker(&mut self, record: &Record) -> (*const c_char, *const c_char) {

@@ -304,3 +304,16 @@ def test_loops_over_a_backlog_let_other_greenlets_run(client: blocking.Client, t
 
     assert {way for way, _ in rows} == {*ways, "turn"}
     assert {way for way, steps in rows if steps > steps_in_a_row_max} <= {"turn"}
+
+
+def test_each_record_has_its_own_header_names(client: blocking.Client, topic: str) -> None:
+    sent = [((f"name-{number % 7}", b"1"), ("größe", b"2")) for number in range(300)]
+    client.admin.create_topic(topic, partitions=1)
+    with client.producer(topic) as producer:
+        producer.send_many([quorate.Message("a", headers=headers) for headers in sent])
+
+    together = client.read(topic, limit=len(sent)).records
+    one_by_one = client.subscribe(topic, start="earliest", until="tail")
+
+    assert [record.headers for record in together] == sent
+    assert [record.headers for record in one_by_one] == sent

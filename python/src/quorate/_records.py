@@ -28,6 +28,7 @@ _RECORD = struct.Struct(_abi.RECORD_FORMAT)
 _HEADER = struct.Struct(_abi.HEADER_FORMAT)
 # Looked up once, and not for each record.
 _unpack_record, _new_tuple = _RECORD.unpack_from, tuple.__new__
+_unpack_headers, _HEADER_SIZE = _HEADER.iter_unpack, _HEADER.size
 _MEMORY = memoryview(cast(bytes, memory))
 
 
@@ -148,19 +149,18 @@ class Record(NamedTuple):
 
 
 class Texts(dict[int, str]):
-    """The decoded strings of a batch, by address. Most records have the same topic and broker."""
+    """The decoded strings of a batch, by address. Most records have the same names."""
 
     def __missing__(self, address: int) -> str:
-        text = self[address] = ctypes.string_at(address).decode()
+        text = self[address] = (ctypes.c_char_p(address).value or b"").decode()
         return text
 
 
-def _headers(address: int, count: int) -> tuple[tuple[str, bytes | None], ...]:
-    raw = memory[address : address + count * _HEADER.size]
-    return tuple(
-        (ctypes.string_at(name).decode(), memory[value : value + size] if value else None)
-        for name, value, size in _HEADER.iter_unpack(raw)
-    )
+def _headers(address: int, count: int, names: Texts) -> tuple[tuple[str, bytes | None], ...]:
+    headers = []
+    for name, value, size in _unpack_headers(memory[address : address + count * _HEADER_SIZE]):
+        headers.append((names[name], memory[value : value + size] if value else None))
+    return tuple(headers)
 
 
 def call_records(function: Callable[..., int], *arguments: object) -> list[Record]:
@@ -196,7 +196,7 @@ def decode(batch: int) -> list[Record]:
                 offset,
                 memory[value : value + value_len] if value else None,
                 memory[key : key + key_len] if key else None,
-                _headers(headers, headers_len) if headers else (),
+                _headers(headers, headers_len, texts) if headers else (),
                 UUID(bytes=memory[id : id + 16]) if id else None,
                 timestamp_us,
                 term,
@@ -255,7 +255,8 @@ def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
             offset,
             memory[value : value + value_len] if value else None,
             memory[key : key + key_len] if key else None,
-            _headers(headers, headers_len) if headers else (),
+            # The next record of the batch can have another name at the same address.
+            _headers(headers, headers_len, Texts()) if headers else (),
             UUID(bytes=memory[id : id + 16]) if id else None,
             timestamp_us,
             term,
