@@ -270,7 +270,14 @@ impl Assigned {
     pub(in crate::group) fn check_in_flight(&self, broker: BrokerId) -> Option<Duration> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
+        let was_waiting = state.guard.waiting.is_some();
         state.guard.expire(now);
+        // All brokers get their records back together. Otherwise the next batch could consist of
+        // the new jobs of one, while the suspects of another have just gone back.
+        if was_waiting && state.guard.waiting.is_none() {
+            state.brokers.values_mut().for_each(BrokerSession::add_work);
+        }
+
         // If the program crashes now, this record is the only suspect, and the broker can count the
         // attempt against it.
         if state.in_flight == 1 {
