@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use crate::clock;
-use crate::month::jobs::{JobHistory, JobKind};
+use crate::month::jobs::{JobHistory, JobKind, TIMEOUT};
 use crate::month::queue::{QueueShape, SimulatedQueue};
+use crate::month::workers::{TAKEN_MAX, WorkerKind};
 use crate::month::{LimitChecks, MINUTE, PHASE_TIME_MAX, SECOND, first_retry_time, most_of};
 
 /// For each slot. One attempt of each takes longer than their delay, and than any backoff.
@@ -58,8 +59,11 @@ fn check_burst(
         queue.run_for(10 * SECOND);
     }
 
-    let later = clock::now();
+    let pause = pause_after_a_batch(shape);
+    let later = clock::now() + pause;
     check_share(queue, shape, checks);
+    publish_backlog(queue, shape, pause);
+    queue.run_for(pause);
 
     let seen = queue.handler.seen.lock();
     let begins_later = |job: &&JobHistory| job.attempts.first().is_some_and(|(_, at)| *at >= later);
@@ -74,6 +78,17 @@ fn check_burst(
         first_retry_time(after).as_secs(),
         "seconds until most good jobs were retried afterwards",
     );
+}
+
+/// How long first retries may yield after the last batch of them has failed. A leader cannot see
+/// that the other workers are busy elsewhere, so it charges that batch as if all had stopped, and to
+/// its own part of the half.
+fn pause_after_a_batch(shape: QueueShape) -> Duration {
+    if shape.worker == WorkerKind::Batches && shape.size > 1 {
+        TIMEOUT * (TAKEN_MAX * 2 * shape.size) as u32
+    } else {
+        Duration::ZERO
+    }
 }
 
 fn check_outage(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut LimitChecks) {

@@ -14,7 +14,7 @@ use crate::month::retry_delays::RetryDelays;
 use crate::{clock, trace};
 
 /// After this time, a job of the kind [`JobKind::TimesOut`] fails.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// A job of the kind [`JobKind::RateLimited`] asks for this delay so many times. It equals the
 /// backoff of a third failure.
 const RATE_LIMIT_DELAY: Duration = Duration::from_secs(4);
@@ -102,8 +102,9 @@ fn number_of(record: &Record) -> usize {
 impl JobHandler {
     /// A worker has received these jobs together, and handles them next.
     pub(super) fn receive<'a>(&self, records: impl IntoIterator<Item = &'a Record>) {
-        let numbers: Vec<_> = records.into_iter().map(number_of).collect();
-        self.seen.lock().retries.note_received(&numbers);
+        let jobs = records.into_iter();
+        let jobs: Vec<_> = jobs.map(|job| (job.partition, number_of(job))).collect();
+        self.seen.lock().retries.note_received(&jobs);
     }
 
     pub(super) async fn handle(

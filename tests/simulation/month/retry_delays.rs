@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate::PartitionId;
+
 use crate::clock;
 
 /// A backoff begins when the answer reaches the leader, so it ends a little later there.
@@ -43,20 +45,24 @@ pub(super) struct RetryDelays {
     held: BTreeSet<usize>,
     /// How many deploys have killed the worker of each job.
     kills: BTreeMap<usize, u32>,
+    /// The first new job of each partition since the last deploy. Earlier ones that come after it
+    /// were prefetched by the killed workers, so they are interrupted too.
+    first_after_deploy: Option<BTreeMap<PartitionId, usize>>,
     longest: LongestDelays,
 }
 
 impl RetryDelays {
     /// A worker has received these jobs together.
-    pub(super) fn note_received(&mut self, jobs: &[usize]) {
+    pub(super) fn note_received(&mut self, jobs: &[(PartitionId, usize)]) {
         let now = clock::now();
-        self.held.extend(jobs);
+        self.held.extend(jobs.iter().map(|(_, job)| job));
 
-        let has_retry = jobs.iter().any(|job| self.pending.contains_key(job));
+        let has_retry = jobs.iter().any(|(_, job)| self.pending.contains_key(job));
         let mut last_new_job = None;
-        for job in jobs {
+        for (partition, job) in jobs {
             match self.pending.remove(job) {
                 Some(retry) => self.longest.add(&retry),
+                None if self.was_prefetched_at_deploy(*partition, *job) => {}
                 None => last_new_job = last_new_job.max(Some(*job)),
             }
         }
@@ -73,6 +79,11 @@ impl RetryDelays {
         }
     }
 
+    fn was_prefetched_at_deploy(&mut self, partition: PartitionId, job: usize) -> bool {
+        let firsts = self.first_after_deploy.as_mut();
+        firsts.is_some_and(|firsts| job < *firsts.entry(partition).or_insert(job))
+    }
+
     /// `wait` is the time until the next attempt, if there is one.
     pub(super) fn note_answer(&mut self, job: usize, wait: Option<Duration>) {
         self.held.remove(&job);
@@ -83,6 +94,7 @@ impl RetryDelays {
 
     /// All workers are killed. The jobs that they held or had prefetched are back at `due`.
     pub(super) fn note_deploy(&mut self, due: Duration) {
+        self.first_after_deploy = Some(BTreeMap::new());
         for retry in self.pending.values_mut() {
             retry.due = due.max(retry.due);
             retry.overtaken = None;

@@ -15,7 +15,7 @@ use crate::month::queue::QueueShape;
 /// The name of the topic and of the group.
 pub(super) const NAME: &str = "jobs";
 /// The defaults of `max` and `hold_ms` in `take`.
-const TAKEN_MAX: usize = 10;
+pub(super) const TAKEN_MAX: usize = 10;
 const HOLD: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The default session timeout, which is also the lease time of a WebSocket's worker.

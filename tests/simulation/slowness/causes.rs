@@ -15,6 +15,8 @@ use crate::slowness::scene::{LITTLE_MEMORY, NamedCell, SECOND, SERVICES, Scene, 
 /// The delays of a disk in milliseconds: unusual for a client, and too short for a leadership to
 /// move.
 const SLUGGISH: (u64, u64) = (160, 170);
+/// A receipt waits only for the follower whose flush ends first, which is about half of this.
+const SLUGGISH_FOLLOWERS: (u64, u64) = (260, 270);
 /// Too long for the queues at the disks to grow.
 const SATURATED: (u64, u64) = (500, 550);
 const LARGE_BYTES: usize = 900_000;
@@ -24,7 +26,9 @@ pub(super) const CELLS: [NamedCell; 7] = [
     // With quick followers, the leader's own disk would delay no receipt.
     ("cause-disk", || disks(0..3, SLUGGISH, 1, "disk")),
     ("cause-disk-queue", || disks(0..3, SATURATED, 12, "disk")),
-    ("cause-follower", || disks(1..3, SLUGGISH, 1, "follower")),
+    ("cause-follower", || {
+        disks(1..3, SLUGGISH_FOLLOWERS, 1, "follower")
+    }),
     ("cause-follower-queue", || {
         disks(1..3, SATURATED, 12, "follower")
     }),
