@@ -160,6 +160,42 @@ async fn member_begins_anew_with_a_topic_in_memory() {
     );
 }
 
+/// The bytes that a process has read from files.
+#[cfg(target_os = "linux")]
+fn bytes_read(pid: u32) -> usize {
+    let counts = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap();
+    let mut lines = counts.lines();
+    let bytes = lines.find_map(|line| line.strip_prefix("rchar: "));
+    bytes.unwrap().parse().unwrap()
+}
+
+/// Retries and delayed jobs are spread over the log like this.
+#[cfg(target_os = "linux")]
+#[quorate_tests::test]
+async fn jobs_that_are_leased_one_by_one_cost_no_read_of_their_whole_batch() {
+    const RECORDS: usize = 800;
+    const RECORD_BYTES: usize = 1_000;
+    let brokers = ClusterPlan::of(1).start().await;
+    let client = brokers.client().await;
+    topic::create(&client, 1).await;
+    let producer = client.producer("orders").await.unwrap();
+    let messages = vec![Message::new(vec![7; RECORD_BYTES]); RECORDS];
+    producer.publish_atomic(messages).await.unwrap();
+    let queue = client.admin().create_group("workers").set("order", "none");
+    queue.await.unwrap();
+
+    let before = bytes_read(brokers.pid(1));
+    let joining = client.group("workers").topics(["orders"]).in_flight_max(1);
+    let mut group = joining.await.unwrap();
+    for _ in 0..RECORDS {
+        group.next().await.unwrap().unwrap().ack();
+    }
+
+    // The batch is read again each second.
+    let reads = (bytes_read(brokers.pid(1)) - before) / (RECORDS * RECORD_BYTES);
+    assert!((1..RECORDS / 8).contains(&reads), "{reads} reads");
+}
+
 #[quorate_tests::test]
 async fn next_leader_keeps_leases_and_delays() {
     let mut brokers = ClusterPlan::of(3).start().await;

@@ -8,6 +8,7 @@ use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_storage::LogReader;
 
 use crate::partition::batch_cache::BatchCaches;
+use crate::partition::batch_pieces::BatchPieces;
 use crate::partition::decompressed::DecompressedBatches;
 use crate::partition::dedup::WindowSizes;
 
@@ -20,6 +21,7 @@ const CACHES_BYTES_MAX: u64 = 128 << 20;
 pub(crate) struct PartitionMemory {
     pub(crate) caches: BatchCaches,
     pub(crate) decompressed: Arc<DecompressedBatches>,
+    pub(crate) pieces: Arc<BatchPieces>,
     pub(crate) windows: Arc<WindowSizes>,
     logs: Mutex<MemoryPermit>,
     logs_bytes_max: u64,
@@ -32,6 +34,7 @@ impl PartitionMemory {
         Self {
             caches: BatchCaches::new(account),
             decompressed: Arc::new(DecompressedBatches::new(account)),
+            pieces: Arc::new(BatchPieces::new(account)),
             windows: Arc::new(WindowSizes::new(account)),
             logs: Mutex::new(account.charge(Purpose::Partitions, 0)),
             logs_bytes_max: account.total() / LOGS_SHARE,
@@ -44,6 +47,7 @@ impl PartitionMemory {
         self.memory_topics.lock().resize(memory_topics_bytes);
         self.windows.request_tables();
         self.decompressed.expire();
+        self.pieces.clear();
         self.caches.shrink();
     }
 

@@ -12,6 +12,7 @@
 
 mod append;
 mod batch_cache;
+mod batch_pieces;
 mod change_log;
 mod checkpoint;
 pub(crate) mod codec;

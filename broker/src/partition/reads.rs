@@ -9,6 +9,7 @@ use quorate_storage::{IoPool, LogReader, PassError, ReadError, ReadMode, ReadOut
 use tokio::sync::oneshot;
 
 use crate::partition::batch_cache::BatchCache;
+use crate::partition::batch_pieces::BatchPieces;
 use crate::partition::decompressed::DecompressedBatches;
 use crate::partition::health::ReplicaHealth;
 use crate::partition::progress::Progress;
@@ -76,6 +77,7 @@ pub(crate) struct CommittedReader {
     pub(crate) progress: Arc<Progress>,
     pub(crate) cache: Arc<BatchCache>,
     pub(crate) decompressed: Arc<DecompressedBatches>,
+    pub(crate) pieces: Arc<BatchPieces>,
     pub(crate) health: Arc<ReplicaHealth>,
     /// How many of the newest records a new reader gets; `None`: all. A reader that continues from
     /// an offset gets every record that is still stored.

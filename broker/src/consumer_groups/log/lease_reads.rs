@@ -15,10 +15,15 @@ use crate::partition::{DecompressedBatches, Partition, PartitionReadError, trunc
 
 /// Maximum bytes in one lease, unless its first record is larger.
 const LEASE_BYTES_MAX: u64 = 1 << 20;
-/// Size of the first log read for a lease. Each further read doubles it.
+/// Size of the first log read for a run of records. Each further read doubles it.
 const READ_BYTES: usize = 64 << 10;
-/// Maximum log reads for one lease.
-const READS_MAX: usize = 8;
+/// A run of records continues after a gap of at most so many offsets.
+const GAP_MAX: u64 = 32;
+/// Maximum bytes that are read from the log for one lease. Each read counts as at least
+/// `READ_BYTES`, because it may wait for the disk.
+const LOG_BYTES_MAX: usize = 4 << 20;
+/// A batch is kept in pieces if a lease has less than one of this many of its records.
+const SPARSE_PARTS: u64 = 8;
 /// Batches that decompress to more than this are sent whole.
 const DECOMPRESSED_MAX: usize = 4 << 20;
 /// How many bytes of records are read at once for their keys.
@@ -27,6 +32,7 @@ const KEYS_BYTES: usize = 256 << 10;
 /// Reads the records of a lease. Returns the frames for the member, as chunks.
 pub(crate) async fn read(
     partition: &Partition,
+    term: u64,
     lease: &Lease,
     holder: Holder,
 ) -> (LeaseResult, Vec<Bytes>) {
@@ -39,26 +45,40 @@ pub(crate) async fn read(
         Err(request) => request.await,
     };
     let mut leased = LeasedBatches {
+        partition,
+        term,
+        wanted: &wanted,
         to: first,
         batches: Vec::new(),
         bytes: 0,
     };
-    for number in 0..READS_MAX {
-        let next = wanted
-            .iter()
-            .map(|(from, to)| (*from.max(&leased.to), *to))
-            .filter(|(from, to)| from < to)
-            .map(|(from, _)| from);
-        let Some(next) = next.min().filter(|_| leased.bytes < bytes_max) else {
+
+    let (mut run_end, mut read_bytes, mut log_bytes) = (first, READ_BYTES, 0);
+    while let Some(next) = leased.next_wanted().filter(|_| leased.bytes < bytes_max) {
+        if let Some(piece) = partition.read_piece(term, next) {
+            leased.add(next, &[piece]);
+            continue;
+        }
+        if log_bytes >= LOG_BYTES_MAX {
             break;
-        };
-        let bytes = (READ_BYTES << number).min(bytes_max - leased.bytes);
-        let mut read = partition.read_until(next, until, bytes, &memory).await;
+        }
+
+        if next >= run_end {
+            (run_end, read_bytes) = (end_of_run(leased.still_wanted(next)), READ_BYTES);
+        }
+        let bytes = read_bytes.min(bytes_max - leased.bytes);
+        read_bytes = 2 * bytes;
+
+        let mut read = partition.read_until(next, run_end, bytes, &memory).await;
         if let Ok(batches) = &mut read {
             truncate_decompressed(batches, bytes);
+            let lengths = batches
+                .iter()
+                .map(|batch| batch.uncompressed_len() as usize);
+            log_bytes += lengths.sum::<usize>().max(READ_BYTES);
         }
         match read {
-            Ok(batches) if leased.add(next, &batches, &wanted, partition.decompressed()) => {}
+            Ok(batches) if leased.add(next, &batches) => {}
             // Send what was read; the rest goes into a later lease.
             _ if !leased.batches.is_empty() => break,
             Ok(_) => {
@@ -69,6 +89,13 @@ pub(crate) async fn read(
         }
     }
     frames(lease, &leased, memory)
+}
+
+/// The end of the first ranges, which are so close that one read serves them best.
+fn end_of_run(wanted: &[(Offset, Offset)]) -> Offset {
+    let mut runs = wanted.chunk_by(|(_, end), (next, _)| next.distance_from(*end) <= GAP_MAX);
+    let last = runs.next().and_then(<[_]>::last);
+    last.map_or(Offset::ZERO, |(_, end)| *end)
 }
 
 /// Logs a failed read, and maps it to a result for the work queue.
@@ -96,34 +123,41 @@ pub(crate) fn report_missing(partition: &Partition, from: Offset) {
 }
 
 /// The batches read for a lease.
-struct LeasedBatches {
+struct LeasedBatches<'a> {
+    partition: &'a Partition,
+    term: u64,
+    wanted: &'a [(Offset, Offset)],
     /// Everything wanted before this offset was read.
     to: Offset,
     batches: Vec<Bytes>,
     bytes: usize,
 }
 
-impl LeasedBatches {
+impl<'a> LeasedBatches<'a> {
+    /// The wanted ranges that end after an offset.
+    fn still_wanted(&self, from: Offset) -> &'a [(Offset, Offset)] {
+        &self.wanted[self.wanted.partition_point(|(_, to)| *to <= from)..]
+    }
+
+    fn next_wanted(&self) -> Option<Offset> {
+        let (from, _) = self.still_wanted(self.to).first()?;
+        Some(self.to.max(*from))
+    }
+
     /// Adds the wanted records of these batches, which were read from `from` on. Returns whether
     /// there were any.
-    fn add(
-        &mut self,
-        from: Offset,
-        batches: &[RecordBatch],
-        wanted: &[(Offset, Offset)],
-        decompressed: &DecompressedBatches,
-    ) -> bool {
+    fn add(&mut self, from: Offset, batches: &[RecordBatch]) -> bool {
         let before = self.batches.len();
         for batch in batches {
             let (base, end) = (batch.base_offset(), batch.next_offset());
             if batch.attributes().control || end <= from {
                 continue;
             }
-            let of_batch = wanted.partition_point(|(_, to)| *to <= base.max(from));
-            let wanted = wanted.get(of_batch..).unwrap_or_default();
-            let count = wanted.partition_point(|(from, _)| *from < end);
-            let wanted = wanted.get(..count).unwrap_or_default();
-            for part in parts(batch, wanted, decompressed) {
+
+            let wanted = self.still_wanted(base.max(from));
+            let wanted = &wanted[..wanted.partition_point(|(from, _)| *from < end)];
+            let keep = |plain: &RecordBatch| self.partition.keep_pieces(self.term, plain);
+            for part in parts(batch, wanted, self.partition.decompressed(), keep) {
                 self.bytes += part.len();
                 self.batches.push(part.into_bytes());
             }
@@ -134,11 +168,13 @@ impl LeasedBatches {
 }
 
 /// Slices the wanted records out of a batch. A compressed batch is decompressed, unless all of it
-/// is wanted or it is too large to decompress for every lease.
+/// is wanted or it is too large to decompress for every lease. `keep` gets a batch that many
+/// further leases may need.
 fn parts(
     batch: &RecordBatch,
     wanted: &[(Offset, Offset)],
     decompressed: &DecompressedBatches,
+    keep: impl FnOnce(&RecordBatch),
 ) -> Vec<RecordBatch> {
     let all =
         |(from, to): &(Offset, Offset)| *from <= batch.base_offset() && *to >= batch.next_offset();
@@ -147,16 +183,25 @@ fn parts(
     }
     let is_long = usize::try_from(batch.uncompressed_len()).is_ok_and(|len| len > DECOMPRESSED_MAX);
     let plain = (!is_long).then(|| decompressed.get(batch).ok()).flatten();
-    match plain.map(|plain| plain.slices(wanted)) {
-        Some(parts) if parts.len() == wanted.len() => parts,
+    let parts = plain.as_ref().map(|plain| plain.slices(wanted));
+    let Some((plain, parts)) = plain.zip(parts.filter(|parts| parts.len() == wanted.len())) else {
         // The member finds its records in the whole batch, or reports that they are damaged.
-        _ => vec![batch.clone()],
+        return vec![batch.clone()];
+    };
+
+    let leased: u64 = parts
+        .iter()
+        .map(|part| u64::from(part.record_count()))
+        .sum();
+    if leased * SPARSE_PARTS < u64::from(batch.record_count()) {
+        keep(&plain);
     }
+    parts
 }
 
 fn frames(
     lease: &Lease,
-    leased: &LeasedBatches,
+    leased: &LeasedBatches<'_>,
     mut memory: MemoryPermit,
 ) -> (LeaseResult, Vec<Bytes>) {
     let from = lease.records.first().unwrap_or_default();
@@ -269,12 +314,20 @@ mod tests {
                     &batch,
                     &[(offset, offset.next())],
                     &DecompressedBatches::default(),
+                    |_| {},
                 );
                 assert_eq!(sent.len(), 1);
                 let part = RecordBatch::parse(sent[0].bytes().clone()).unwrap();
                 assert!((part.base_offset()..part.next_offset()).contains(&offset));
             }
         }
+    }
+
+    #[test]
+    fn read_ends_before_a_long_gap() {
+        let ranges = [(0, 5), (5 + GAP_MAX, 50), (51 + GAP_MAX, 100)];
+        let wanted = ranges.map(|(from, to)| (Offset::new(from), Offset::new(to)));
+        assert_eq!(end_of_run(&wanted), Offset::new(50));
     }
 
     #[test]

@@ -374,6 +374,22 @@ impl Partition {
         &self.shared.reads.decompressed
     }
 
+    /// Keeps a batch without compression for [`Self::read_piece`]. `term` is the leader's.
+    pub(crate) fn keep_pieces(&self, term: u64, batch: &RecordBatch) {
+        self.shared.reads.pieces.keep(term, batch);
+    }
+
+    /// A small part of a kept batch, with the record at an offset.
+    pub(crate) fn read_piece(&self, term: u64, offset: Offset) -> Option<RecordBatch> {
+        let (start, _) = self.shared.progress.range();
+        let pieces = &self.shared.reads.pieces;
+
+        let piece = pieces.find(self.spec().group, term, offset);
+        let piece = piece.filter(|_| offset >= start)?;
+        self.shared.progress.count_delivered(piece.len());
+        Some(piece)
+    }
+
     /// The memory for [`Self::read_until`], or a request that waits for it.
     pub(crate) fn page_memory(
         &self,

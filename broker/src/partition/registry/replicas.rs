@@ -170,6 +170,7 @@ impl Registry {
             progress,
             cache,
             decompressed: Arc::clone(&self.shared.memory.decompressed),
+            pieces: Arc::clone(&self.shared.memory.pieces),
             history: config.history(&spec.settings),
             memory: self.memory().clone(),
             batch_bytes_max: config.batch_bytes_max.get(),

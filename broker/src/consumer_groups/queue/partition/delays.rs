@@ -23,6 +23,9 @@ use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Minimum time between two writes of the blocks' due times.
 const DEFER_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum time between two releases of due records. Each one costs a search, leases and commits,
+/// which jobs with close times thus share.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(20);
 
 impl QueuePartition {
     /// Loads the persisted due times.
@@ -115,9 +118,13 @@ impl QueuePartition {
 
     /// Frees the records that are due, and persists the due times of blocks.
     pub(crate) fn end_delays(&mut self, now: Duration, wall: Duration) {
-        for (start, end) in self.delayed.take_due(micros(wall)).iter() {
-            self.free.insert(start, end);
+        if now >= self.release_at {
+            for (start, end) in self.delayed.take_due(micros(wall)).iter() {
+                self.free.insert(start, end);
+                self.release_at = now + RELEASE_INTERVAL;
+            }
         }
+
         if now < self.defer_at || self.delayed.unstored.is_empty() {
             return;
         }
@@ -153,7 +160,7 @@ impl QueuePartition {
             .delayed
             .next_due()
             .map(Duration::from_micros)
-            .map(|due| due.saturating_sub(wall_start));
+            .map(|due| due.saturating_sub(wall_start).max(self.release_at));
         // The last block is rarely complete, and is no reason to wake up.
         let first = self
             .delayed

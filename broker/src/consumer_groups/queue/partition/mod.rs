@@ -135,6 +135,8 @@ pub(super) struct QueuePartition {
     reading_times: bool,
     /// The earliest time for the next write of the blocks' due times.
     defer_at: Duration,
+    /// The earliest time at which further delayed records become free.
+    release_at: Duration,
     /// Whether the next trial of a circuit breaker comes from the end of the backlog.
     tries_newest: bool,
     /// The records that were removed before they were settled, until a member is notified.
@@ -189,6 +191,7 @@ impl QueuePartition {
             consumed_below: Offset::ZERO,
             reading_times: false,
             defer_at: Duration::ZERO,
+            release_at: Duration::ZERO,
             tries_newest: false,
             missed: RangeSet::default(),
             has_reordered: true,

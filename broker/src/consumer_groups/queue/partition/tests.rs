@@ -225,6 +225,27 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
 }
 
 #[test]
+fn delayed_records_with_close_times_become_free_together() {
+    let mut partition = lead(&mut log(), START);
+    let at = |ms: u64| Duration::from_secs(60) + Duration::from_millis(ms);
+    let times = [0, 1, 19, 500].into_iter().zip(0..);
+    let times = times.map(|(ms, offset)| (Offset::new(offset), 60_000_000 + ms * 1_000));
+    let read = TimesRead::Times {
+        to: Offset::new(4),
+        times: times.collect(),
+    };
+    partition.times_read(START, START, Offset::ZERO, read);
+
+    let mut releases = Vec::new();
+    while let Some(now) = partition.next_change(START, START) {
+        partition.end_delays(now, now);
+        releases.push((now, partition.counts().delayed));
+    }
+
+    assert_eq!(releases, [(at(0), 3), (at(20), 1), (at(500), 0)]);
+}
+
+#[test]
 fn next_leader_reads_a_block_of_delayed_records_when_due() {
     let (mut log, due, end) = (log(), Duration::from_secs(60), 2 * BLOCK + 1);
     let delayed = |from: u64, to: u64| TimesRead::Times {

@@ -123,7 +123,7 @@ impl Dispatcher {
         }
         let stream = self.frames.get(&lease.stream).map(mpsc::Sender::downgrade);
         self.reads.spawn(async move {
-            let (result, frames) = lease_reads::read(&partition, &lease, holder).await;
+            let (result, frames) = lease_reads::read(&partition, term, &lease, holder).await;
             if let (LeaseResult::Sent { bytes, .. }, Some(throttle), Some(stream)) =
                 (&result, throttle, stream)
             {
