@@ -94,6 +94,7 @@ for node in "${@:-node}"; do
   "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate").Client.name'
   run_tests "$node" client.test.js
   [ ! -f groups.test.js ] || run_tests "$node" groups.test.js
+  [ ! -f fast-workers.test.js ] || run_tests "$node" fast-workers.test.js
 
   # Only these tests have the optional dependency.
   ln -s "$modules/@opentelemetry" node_modules/@opentelemetry

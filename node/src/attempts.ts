@@ -4,10 +4,8 @@ import { isError, textOf, withCauses } from './errors.js';
 import type { Gateways } from './gateways.js';
 import { callHandler } from './handler.js';
 import { type BatchJob, type Handler, Reject, Retry, type RunningJob } from './job.js';
-import { messageId } from './message.js';
-import { check, UINT32 } from './options.js';
-import { StoredRecord } from './records.js';
-import { type RecordEvent, wireOf } from './socket-messages.js';
+import type { RecordEvent } from './socket-messages.js';
+import { HandlerBatchJob, HandlerJob, type JobOwner, type TakenJob } from './taken-job.js';
 import { type AttemptSpan, telemetry } from './telemetry.js';
 
 export type Delivery = RecordEvent & {
@@ -18,12 +16,6 @@ export type Delivery = RecordEvent & {
   receipt: string;
 };
 
-/** A job that a member has taken. `lost` is aborted when it is taken from the member. */
-export interface TakenJob {
-  delivery: Delivery;
-  lost: AbortController;
-}
-
 export interface Answer {
   delivery: Delivery;
   kind: 'ack' | 'nack' | 'reject' | 'requeue';
@@ -32,11 +24,9 @@ export interface Answer {
 }
 
 /** What attempts need from their member. */
-export interface AttemptContext {
+export interface AttemptContext extends JobOwner {
   gateways: Gateways;
-  group: string;
   stop: AbortSignal | undefined;
-  extend(receipt: string): Promise<boolean>;
   warn(message: string, cause?: unknown): void;
 }
 
@@ -57,7 +47,7 @@ export class Attempts {
     const { delivery } = taken;
     let span: AttemptSpan | undefined;
     try {
-      const job = this.#jobOf(taken);
+      const job = new HandlerJob(taken, this.context);
       span = this.#spanOf(job);
 
       const mistake = await (span ? span.run(() => callHandler(handler, job)) : callHandler(handler, job));
@@ -80,7 +70,7 @@ export class Attempts {
         if (hasEnded) throw new Error(`${placeOf(taken.delivery)} is answered; call \`fail\` before the handler ends`);
         failures.set(taken, error);
       };
-      return Object.defineProperty(this.#jobOf(taken), 'fail', { value: fail }) as BatchJob;
+      return new HandlerBatchJob(taken, this.context, fail);
     });
     const spans = jobs.map((job) => this.#spanOf(job));
 
@@ -115,12 +105,13 @@ export class Attempts {
   }
 
   /** `what` is the subject of the warning, if there is to be one. */
-  #failed({ delivery, lost: { signal } }: TakenJob, error: unknown, span: AttemptSpan | undefined, what: string | undefined): Answer {
+  #failed(taken: TakenJob, error: unknown, span: AttemptSpan | undefined, what: string | undefined): Answer {
     const { context } = this;
+    const { delivery } = taken;
     // Each library has its own error for a cancellation, and programs wrap them in others.
-    if (signal.aborted || (this.isStopping && !(error instanceof Reject))) {
+    if (taken.isLost || (this.isStopping && !(error instanceof Reject))) {
       span?.fail('cancelled');
-      if (what && !isCancellation(error, [signal, context.stop])) {
+      if (what && !isCancellation(error, [taken.signal, context.stop])) {
         context.warn(`${placeOf(delivery)} has failed after an abort: ${withCauses(textOf(error), error)}`, error);
       }
       return { delivery, kind: 'requeue' };
@@ -138,19 +129,6 @@ export class Attempts {
 
   #spanOf(job: RunningJob): AttemptSpan | undefined {
     return telemetry.recorder?.attempt(this.context.gateways.host, this.context.group, job);
-  }
-
-  #jobOf({ delivery, lost: { signal } }: TakenJob): RunningJob {
-    const { receipt, attempt, derived_id: derivedId, result_id: resultId, id_seed: seed } = delivery;
-    const job = Object.assign(new StoredRecord(wireOf(delivery)), { attempt, derivedId, resultId, signal });
-
-    const resultIdOf = (number: number): string => {
-      check('the number of a result', number, UINT32);
-      return messageId(`${seed}\n${number}\n${this.context.group}`);
-    };
-    const extend = async (): Promise<boolean> => !signal.aborted && this.context.extend(receipt);
-    // Not enumerable, so that a copy of the job can go to a worker thread.
-    return Object.defineProperties(job, { resultIdOf: { value: resultIdOf }, extend: { value: extend } }) as RunningJob;
   }
 }
 

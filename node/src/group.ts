@@ -67,6 +67,8 @@ interface Program<Given> {
 /** The gateway's limit of unanswered records. */
 const SLOTS_MAX = 1_000;
 const WAIT_MAX_MS = 600_000;
+/** Without these fields of a join, a worker is only slower, and gets jobs again later. */
+const FIELDS_AFTER_0_9 = ['previous', 'ahead'];
 
 export async function run(gateways: Gateways, program: Program<RunningJob>, given?: OrNull<RunOptions>): Promise<void> {
   const { parallel = 1, ...options } = gateways.options<RunOptions>('run', given);
@@ -155,15 +157,15 @@ function join(
       socket.send(request);
       const next = await messages.next();
       if (next.done) return undefined;
-      // A gateway of version 0.9 lets the leases of the last connection expire instead.
-      return unknownField(next.value) === 'previous' ? ask({ ...request, previous: undefined }) : next.value;
+      const field = unknownField(next.value) ?? '';
+      return FIELDS_AFTER_0_9.includes(field) ? ask({ ...request, [field]: undefined }) : next.value;
     };
 
-    const order = hasBatches ? { one_per_partition: false, requeue_later: true } : { one_per_partition: true };
+    const order = hasBatches ? { one_per_partition: false } : { one_per_partition: true, ahead: true };
     // A join must not create a group that was deleted meanwhile, and start over.
-    const reply = await ask({ type: 'join', ...wanted, ...order, raw: true, ...worker, create: !call.endless });
+    const reply = await ask({ type: 'join', ...wanted, ...order, requeue_later: true, raw: true, ...worker, create: !call.endless });
     try {
-      if (reply?.type === 'ack') return { socket, messages, reply, requeuesLater: hasBatches && reply.lease_ms === undefined, gateway, token };
+      if (reply?.type === 'ack') return { socket, messages, reply, gateway, token };
       throw reply?.type === 'error' ? errorOfMessage(reply) : new Error('the gateway has not confirmed the join');
     } catch (error) {
       await messages.return();

@@ -1,11 +1,12 @@
 import { onAbort } from './aborts.js';
-import { type Answer, Attempts, type Delivery, placeOf, type TakenJob } from './attempts.js';
+import { type Answer, Attempts, type Delivery, placeOf } from './attempts.js';
 import { QuorateError, textOf } from './errors.js';
 import { onExit } from './exits.js';
 import type { Gateways } from './gateways.js';
 import type { HandlerStarts } from './handler-starts.js';
 import { type ErrorMessage, errorOfMessage } from './socket-messages.js';
-import { goesBack, inPartitionOrder, WaitingJobs } from './waiting-jobs.js';
+import { TakenJob } from './taken-job.js';
+import { goesBack, inPartitionOrder, partitionOf, WaitingJobs } from './waiting-jobs.js';
 import type { WebSocket } from './websocket.js';
 
 export interface Work {
@@ -30,8 +31,6 @@ export interface Connection {
   socket: WebSocket;
   messages: AsyncGenerator<SocketMessage, void>;
   reply: Confirmation;
-  /** Whether a record that goes back takes the later ones of its partition with it. */
-  requeuesLater: boolean;
   gateway: string;
   /** The token that has opened it. */
   token: string | undefined;
@@ -43,6 +42,12 @@ const UNCONFIRMED_MAX = 2_000;
 const THROTTLED_PAUSE_MS = 200;
 /** How long after the reply to a batch's answers the jobs that replace it may take to arrive. */
 const REFILL_MS = 100;
+/** A job that was sent ahead goes back if it has not started after this time. */
+const AHEAD_MS = 250;
+/** After so many failures in a row, the jobs that were sent ahead would probably fail too. */
+const FAILURES_AHEAD_MAX = 2;
+/** How long an ack waits for others, while further jobs are ready to start. */
+const ACK_WAIT_MS = 5;
 /** How often a member looks for a new token. */
 const TOKEN_CHECK_MS = 500;
 /** How long the records of a gateway that has died wait in partition order, without leases. */
@@ -62,14 +67,20 @@ export class Member {
   lostAtStop = 0;
   /** The jobs that no handler has yet, such as those of the next batch. */
   readonly #waiting = new WaitingJobs();
-  #batchTimer: NodeJS.Timeout | undefined;
+  /** Ends the wait of the oldest one. */
+  #waitTimer: NodeJS.Timeout | undefined;
+  /** In partition order, the partitions of the running jobs. */
+  readonly #busyPartitions = new Set<string>();
+  #failuresInRow = 0;
+  readonly #unsentAcks: Answer[] = [];
+  #ackTimer: NodeJS.Timeout | undefined;
   #isBatchStarting = false;
   /** Whether all slots were taken when the last handler ended, so that more jobs probably wait. */
   #hasBacklog = false;
   #confirmedAt = -Infinity;
   readonly #attempts: Attempts;
   /** By their receipts. */
-  readonly #running = new Map<string, TakenJob & { handled: Promise<void> }>();
+  readonly #running = new Map<string, { job: TakenJob; handled: Promise<void> }>();
   /** Those of them whose handlers have not started. */
   readonly #unstarted = new Set<string>();
   #unstartedExtendedAt = -Infinity;
@@ -80,8 +91,7 @@ export class Member {
   readonly #requests = new Map<string, { request: { type: string }; receipts: string[] }>();
   /** Those that have answers, with their number. */
   readonly #unconfirmed = new Map<string, number>();
-  /** That of the last connection. */
-  #hasLeases = false;
+  #unconfirmedAnswers = 0;
   #stopTimer: NodeJS.Timeout | undefined;
   #hasSentStop = false;
   #connection: Connection | undefined;
@@ -95,7 +105,7 @@ export class Member {
   readonly #finished = new AbortController();
   readonly #unwatch: (() => void) | undefined;
   readonly #unwatchExit = onExit(() => {
-    const size = this.#unconfirmedAnswers;
+    const size = this.#unconfirmedAnswers + this.#unsentAcks.length;
     if (size > 0) this.gateways.warnAtExit(`group ${this.work.group}: the process exits, and ${unconfirmed(size)}`);
   });
   #loopRanAt = performance.now();
@@ -129,10 +139,6 @@ export class Member {
     return this.#attempts.mistake;
   }
 
-  get #unconfirmedAnswers(): number {
-    return [...this.#unconfirmed.values()].reduce((sum, count) => sum + count, 0);
-  }
-
   /** Throws why the connection has ended. */
   async serve(connection: Connection): Promise<void> {
     clearTimeout(this.#leaseTimer);
@@ -140,7 +146,7 @@ export class Member {
     this.#sentToken = connection.token;
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing() : undefined;
     const leaseMs = connection.reply.lease_ms;
-    this.#hasLeases = leaseMs !== undefined;
+    this.#waiting.isPartitioned = leaseMs === undefined;
     const watching = this.#watch(connection.socket, silenceMaxMs(leaseMs));
     const extending = this.limitMs > 0 ? this.#extendArriving(connection.socket) : undefined;
 
@@ -203,7 +209,9 @@ export class Member {
   async #disconnect(leaseMs: number | undefined): Promise<void> {
     this.#connection = undefined;
     this.#hasSentStop = false;
-    if (leaseMs === undefined) this.#waiting.clear();
+    this.#sendAcks();
+    // The next join frees the jobs that were sent ahead, because it does not list them.
+    if (leaseMs === undefined || this.work.batchWaitMs === undefined) this.#waiting.clear();
     for (const id of ['stop', 'renew', ...this.#extensions.keys()]) this.#requests.delete(id);
     // The time of a resumed job starts again.
     for (const resolve of this.#extensions.values()) resolve(leaseMs !== undefined);
@@ -216,7 +224,7 @@ export class Member {
 
   #abortJobs(): void {
     this.#waiting.clear();
-    for (const { lost } of this.#running.values()) lost.abort();
+    for (const { job } of this.#running.values()) job.lose();
   }
 
   /** Waits for the handlers, so that no job runs beside its own repetition. */
@@ -225,10 +233,12 @@ export class Member {
     this.#abortJobs();
     await Promise.all([...this.#running.values()].map(({ handled }) => handled));
 
+    this.#sendAcks();
     const size = this.#unconfirmedAnswers;
     if (size > 0) this.#warn(unconfirmed(size));
     if (this.#isStopping) this.lostAtStop += size;
     this.#unconfirmed.clear();
+    this.#unconfirmedAnswers = 0;
     this.#requests.clear();
     this.#waiting.clear();
   }
@@ -239,7 +249,7 @@ export class Member {
     this.#unwatchExit();
     clearInterval(this.#loopCheck);
     clearTimeout(this.#stopTimer);
-    clearTimeout(this.#batchTimer);
+    clearTimeout(this.#waitTimer);
   }
 
   /** A connection ends with its token, which would interrupt the running jobs. */
@@ -276,8 +286,10 @@ export class Member {
       this.#requests.delete(id);
     } else {
       const type = this.#requests.get(id)?.request.type ?? 'settle';
-      if (message.type === 'error' && this.#isStopping) this.lostAtStop += this.#unconfirmed.get(id) ?? 0;
+      const answers = this.#unconfirmed.get(id) ?? 0;
+      if (message.type === 'error' && this.#isStopping) this.lostAtStop += answers;
       this.#requests.delete(id);
+      this.#unconfirmedAnswers -= answers;
       if (this.#unconfirmed.delete(id)) this.#confirmedAt = performance.now();
 
       // The gateway still counts on the jobs that were ignored, and a new connection gets them.
@@ -289,16 +301,16 @@ export class Member {
   }
 
   #lose(receipt: string): void {
-    const job = this.#running.get(receipt);
+    const job = this.#running.get(receipt)?.job;
     if (!job) {
-      const delivery = this.#waiting.takeByReceipt(receipt, this.#connection?.requeuesLater === true);
+      const delivery = this.#waiting.takeByReceipt(receipt);
       if (delivery) this.#settle([{ delivery, kind: 'requeue' }]);
       return;
     }
 
     const limit = this.limitMs > 0 ? 'it had no answer within handle_timeout_ms, ' : '';
     this.#warn(`${placeOf(job.delivery)} was taken from this worker: ${limit}an operator has acted on it, or its lease or session has ended`);
-    job.lost.abort();
+    job.lose();
   }
 
   get #isStopping(): boolean {
@@ -313,6 +325,7 @@ export class Member {
       return;
     }
 
+    this.#sendAcks();
     if (this.#running.size > 0) {
       if (!this.#connection) return;
       // Otherwise each answer would bring another job.
@@ -332,11 +345,25 @@ export class Member {
     }
   };
 
+  /** A fast worker gets jobs ahead of its slots. It keeps them only while it stays fast. */
   #startJobs(): void {
-    while (this.#running.size < this.work.slots && this.#waiting.length > 0) {
-      this.#run(this.#waiting.take(1), this.work.starts.next());
+    if (this.#running.size < this.work.slots && this.#waiting.waitedMs >= AHEAD_MS) this.#requeueWaiting();
+
+    while (this.#running.size < this.work.slots && this.#unconfirmedAnswers < UNCONFIRMED_MAX) {
+      const delivery = this.#waiting.takeOutside(this.#busyPartitions);
+      if (!delivery) break;
+      this.#run([delivery], this.work.starts.next());
     }
+
+    if (this.#failuresInRow >= FAILURES_AHEAD_MAX) this.#requeueWaiting();
+    if (this.#waiting.length > 0) this.#waitTimer ??= setTimeout(this.#endLongWait, AHEAD_MS - this.#waiting.waitedMs);
   }
+
+  readonly #endLongWait = (): void => {
+    this.#waitTimer = undefined;
+    if (this.#waiting.waitedMs >= AHEAD_MS) this.#requeueWaiting();
+    this.#advance();
+  };
 
   /**
    * A batch that is not full waits for the jobs that replace the answered ones. In a work queue
@@ -349,8 +376,8 @@ export class Member {
     const refillMs = this.#hasBacklog ? this.#confirmedAt + REFILL_MS - performance.now() : 0;
     const leftMs = Math.max(waitMs - this.#waiting.waitedMs, refillMs);
     if (leftMs > 0) {
-      this.#batchTimer ??= setTimeout(() => {
-        this.#batchTimer = undefined;
+      this.#waitTimer ??= setTimeout(() => {
+        this.#waitTimer = undefined;
         this.#advance();
       }, leftMs);
     }
@@ -369,25 +396,29 @@ export class Member {
   }
 
   #run(deliveries: Delivery[], turn: Promise<void>): void {
-    const jobs = deliveries.map((delivery) => ({ delivery, lost: new AbortController() }));
+    const jobs = deliveries.map((delivery) => new TakenJob(delivery));
     const [first, ...others] = jobs;
     if (!first) return;
+
+    const partition = partitionOf(first.delivery);
+    if (this.#waiting.isPartitioned) this.#busyPartitions.add(partition);
 
     const handled = turn.then(async () => {
       this.#extendUnstarted();
       for (const { receipt } of deliveries) this.#unstarted.delete(receipt);
 
-      const isCancelled = this.#isStopping || jobs.some(({ lost }) => lost.signal.aborted);
+      const isCancelled = this.#isStopping || jobs.some(({ isLost }) => isLost);
       const returned = (): Answer[] => deliveries.map((delivery) => ({ delivery, kind: 'requeue' }));
       this.#answer(isCancelled ? returned() : await this.work.attempt(this.#attempts, [first, ...others]));
 
       this.#hasBacklog = this.#running.size + this.#waiting.length >= this.work.slots;
       for (const { receipt } of deliveries) this.#running.delete(receipt);
+      this.#busyPartitions.delete(partition);
       this.#advance();
     });
     for (const job of jobs) {
-      this.#unstarted.add(job.delivery.receipt);
-      this.#running.set(job.delivery.receipt, { ...job, handled });
+      if (this.limitMs > 0) this.#unstarted.add(job.delivery.receipt);
+      this.#running.set(job.delivery.receipt, { job, handled });
     }
   }
 
@@ -410,17 +441,41 @@ export class Member {
   }
 
   #answer(given: Answer[]): void {
-    const answers = this.#hasLeases ? given : inPartitionOrder(given);
+    const { isPartitioned } = this.#waiting;
+    const answers = isPartitioned ? inPartitionOrder(given) : given;
+    if (answers.every(({ kind }) => kind === 'ack')) {
+      this.#failuresInRow = 0;
+      this.#acknowledge(answers);
+      return;
+    }
+
+    // As for the circuit breaker of the gateway, a delay that the handler has chosen is no failure.
+    if (answers.some(({ kind, delayMs }) => kind === 'nack' && delayMs === undefined)) this.#failuresInRow++;
     const returned = answers.filter(goesBack);
+    this.#sendAcks();
 
     // The gateway replies at once to a request that only gives records back.
     this.#settle(answers.filter((answer) => !goesBack(answer)));
-    if (this.#connection?.requeuesLater) this.#waiting.dropPartitionsOf(returned.map(({ delivery }) => delivery));
+    if (isPartitioned) this.#waiting.dropPartitionsOf(returned.map(({ delivery }) => delivery));
     this.#settle(returned);
   }
 
+  /** The acks of single jobs share a request until half of the jobs are used up, so that new ones arrive in time. */
+  #acknowledge(answers: Answer[]): void {
+    this.#unsentAcks.push(...answers);
+
+    if (this.work.batchWaitMs !== undefined || this.#unsentAcks.length >= this.#waiting.length) this.#sendAcks();
+    else this.#ackTimer ??= setTimeout(this.#sendAcks, ACK_WAIT_MS);
+  }
+
+  readonly #sendAcks = (): void => {
+    clearTimeout(this.#ackTimer);
+    this.#ackTimer = undefined;
+    this.#settle(this.#unsentAcks.splice(0));
+  };
+
   #requeueWaiting(): void {
-    this.#settle(this.#waiting.take(Infinity).map((delivery) => ({ delivery, kind: 'requeue' })));
+    this.#settle(this.#waiting.takeAll().map((delivery) => ({ delivery, kind: 'requeue' })));
   }
 
   #settle(answers: Answer[]): void {
@@ -435,7 +490,8 @@ export class Member {
 
     const counted = answers.length - (fields.requeue?.length ?? 0);
     if (counted > 0) this.#unconfirmed.set(id, counted);
-    if (this.#connection?.requeuesLater && answers.some(goesBack)) {
+    this.#unconfirmedAnswers += counted;
+    if (this.#waiting.isPartitioned && answers.some(goesBack)) {
       this.#waiting.ignoreUntilReply(id, answers.map(({ delivery }) => delivery));
     }
     this.#request(id, { type: 'settle', ...fields }, receipts);

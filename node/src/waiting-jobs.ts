@@ -1,4 +1,4 @@
-// The jobs that a member has received and not started, and which of them form the next batch.
+// The jobs that a member has received and not started, and which of them start next.
 
 import type { Answer, Delivery } from './attempts.js';
 
@@ -9,62 +9,96 @@ const ALONE_FROM_ATTEMPT = 3;
 const FULL_BYTES = 3 << 20;
 
 const bytesOf = ({ message }: Delivery): number => Buffer.byteLength(message.payload ?? '') + Buffer.byteLength(message.payload_base64 ?? '', 'base64');
-const partitionOf = ({ topic, partition }: Delivery): string => `${topic}/${partition}`;
+export const partitionOf = ({ topic, partition }: Delivery): string => `${topic}/${partition}`;
+
+interface WaitingJob {
+  delivery: Delivery;
+  arrivedAt: number;
+  bytes: number;
+}
 
 export class WaitingJobs {
-  #jobs: { delivery: Delivery; arrivedAt: number; bytes: number }[] = [];
+  /** Whether each partition has a lane of its own. Otherwise all jobs are in one. */
+  isPartitioned = false;
+  /** Each has at least one job, in the order of arrival. The first lane has the next turn. */
+  readonly #lanes = new Map<string, WaitingJob[]>();
+  #length = 0;
+  #bytes = 0;
+  #alone = 0;
   /** By the id of a request that gives records back: the partitions whose later ones go with them. */
   readonly #returning = new Map<string, Set<string>>();
 
   get length(): number {
-    return this.#jobs.length;
+    return this.#length;
   }
 
   get receipts(): string[] {
-    return this.#jobs.map(({ delivery }) => delivery.receipt);
+    return [...this.#lanes.values()].flat().map(({ delivery }) => delivery.receipt);
   }
 
   /** How long the oldest job has waited. */
   get waitedMs(): number {
-    return performance.now() - (this.#jobs[0]?.arrivedAt ?? Infinity);
+    let oldest = Infinity;
+    for (const [first] of this.#lanes.values()) oldest = Math.min(oldest, first?.arrivedAt ?? Infinity);
+    return performance.now() - oldest;
   }
 
   /** Ignores a job that was on its way when an earlier one went back. */
   add(delivery: Delivery): void {
-    for (const partitions of this.#returning.values()) if (partitions.has(partitionOf(delivery))) return;
-    this.#jobs.push({ delivery, arrivedAt: performance.now(), bytes: bytesOf(delivery) });
+    const name = this.#laneOf(delivery);
+    for (const partitions of this.#returning.values()) if (partitions.has(name)) return;
+
+    const job = { delivery, arrivedAt: performance.now(), bytes: bytesOf(delivery) };
+    const lane = this.#lanes.get(name);
+    if (lane) lane.push(job);
+    else this.#lanes.set(name, [job]);
+    this.#count(job, 1);
   }
 
   /** Whether waiting would not make the next batch larger. */
   hasFullBatch(max: number): boolean {
-    let sum = 0;
-    return this.#jobs.length >= max || this.#jobs.some(({ delivery, bytes }) => delivery.attempt >= ALONE_FROM_ATTEMPT || (sum += bytes) >= FULL_BYTES);
+    return this.#length >= max || this.#alone > 0 || this.#bytes >= FULL_BYTES;
   }
 
   takeBatch(max: number): Delivery[] {
-    const alone = this.#jobs.findIndex(({ delivery }, at) => at === max || delivery.attempt >= ALONE_FROM_ATTEMPT);
-    return this.take(alone < 0 ? max : Math.max(alone, 1));
+    const batch: Delivery[] = [];
+    for (const [name, lane] of [...this.#lanes]) {
+      const room = max - batch.length;
+      const end = lane.findIndex((job, at) => at === room || isAlone(job));
+      if (end === 0 && batch.length === 0) return this.#remove(name, 0, 1);
+      batch.push(...this.#remove(name, 0, end < 0 ? room : end));
+    }
+    return batch;
   }
 
-  take(count: number): Delivery[] {
-    return this.#jobs.splice(0, count).map(({ delivery }) => delivery);
+  /** Takes the next job, unless each belongs to one of these partitions. The lanes take turns. */
+  takeOutside(partitions: Set<string>): Delivery | undefined {
+    for (const [name, lane] of this.#lanes) {
+      if (partitions.has(name)) continue;
+
+      const [delivery] = this.#remove(name, 0, 1);
+      if (this.#lanes.size > 1 && this.#lanes.delete(name)) this.#lanes.set(name, lane);
+      return delivery;
+    }
+    return undefined;
   }
 
-  /** Takes a job, and with `withLater` also the later ones of its partition. */
-  takeByReceipt(receipt: string, withLater: boolean): Delivery | undefined {
-    const at = this.#jobs.findIndex(({ delivery }) => delivery.receipt === receipt);
-    const found = this.#jobs[at]?.delivery;
-    if (!found) return undefined;
+  takeAll(): Delivery[] {
+    return [...this.#lanes.keys()].flatMap((name) => this.#remove(name, 0, Infinity));
+  }
 
-    const goes = (delivery: Delivery, index: number): boolean => index === at || (withLater && index > at && partitionOf(delivery) === partitionOf(found));
-    this.#jobs = this.#jobs.filter(({ delivery }, index) => !goes(delivery, index));
-    return found;
+  /** Takes a job, and in partition order drops the later ones of its partition. */
+  takeByReceipt(receipt: string): Delivery | undefined {
+    for (const [name, lane] of this.#lanes) {
+      const at = lane.findIndex(({ delivery }) => delivery.receipt === receipt);
+      if (at >= 0) return this.#remove(name, at, this.isPartitioned ? Infinity : 1)[0];
+    }
+    return undefined;
   }
 
   /** Drops the waiting jobs of the partitions of these. */
   dropPartitionsOf(deliveries: Delivery[]): void {
-    const partitions = new Set(deliveries.map(partitionOf));
-    this.#jobs = this.#jobs.filter(({ delivery }) => !partitions.has(partitionOf(delivery)));
+    for (const name of new Set(deliveries.map(partitionOf))) this.#remove(name, 0, Infinity);
   }
 
   /** Until the reply to a request, ignores the jobs of the partitions of those that it gives back. */
@@ -78,15 +112,38 @@ export class WaitingJobs {
   }
 
   clear(): void {
-    this.#jobs = [];
+    this.takeAll();
     this.#returning.clear();
   }
+
+  #laneOf(delivery: Delivery): string {
+    return this.isPartitioned ? partitionOf(delivery) : '';
+  }
+
+  #remove(name: string, start: number, count: number): Delivery[] {
+    const lane = this.#lanes.get(name) ?? [];
+    const jobs = lane.splice(start, count);
+    if (lane.length === 0) this.#lanes.delete(name);
+
+    for (const job of jobs) this.#count(job, -1);
+    return jobs.map(({ delivery }) => delivery);
+  }
+
+  #count(job: WaitingJob, sign: 1 | -1): void {
+    this.#length += sign;
+    this.#bytes += sign * job.bytes;
+    if (isAlone(job)) this.#alone += sign;
+  }
 }
+
+const isAlone = ({ delivery }: WaitingJob): boolean => delivery.attempt >= ALONE_FROM_ATTEMPT;
 
 export const goesBack = ({ kind }: Answer): boolean => kind === 'nack' || kind === 'requeue';
 
 /** In partition order, no job is done before an earlier one that goes back. */
 export function inPartitionOrder(answers: Answer[]): Answer[] {
+  if (!answers.some(goesBack)) return answers;
+
   const stopped = new Set<string>();
   return answers.map((answer) => {
     const partition = partitionOf(answer.delivery);

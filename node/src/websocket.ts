@@ -77,8 +77,9 @@ export class WebSocket {
       if (opcode !== TEXT && opcode !== CONTINUATION) continue;
       fragments.push(payload);
       if (!isLast) continue;
-      yield JSON.parse(Buffer.concat(fragments).toString()) as Message;
+      const whole = fragments.length === 1 ? payload : Buffer.concat(fragments);
       fragments = [];
+      yield JSON.parse(whole.toString()) as Message;
     }
   }
 
@@ -89,7 +90,8 @@ export class WebSocket {
     const extended = Buffer.alloc(8);
     extended.writeBigUInt64BE(BigInt(length));
     const mask = randomBytes(4);
-    const masked = payload.map((byte, at) => byte ^ mask.readUInt8(at % 4));
+    const masked = Buffer.allocUnsafe(length);
+    for (let at = 0; at < length; at++) masked[at] = (payload[at] ?? 0) ^ (mask[at & 3] ?? 0);
     const head = Buffer.from([HIGH_BIT | opcode, HIGH_BIT | short]);
     this.#socket.write(Buffer.concat([head, extended.subarray(8 - extraBytes), mask, masked]));
   }

@@ -18,7 +18,8 @@ use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request::{GroupDelivery, Join, RequestId};
 use crate::live::sent_record::{AnswerSender, SentRecord, SentRecords, StoredAnswer};
-use crate::live::socket_worker::{PREFETCH_MAX, SocketWorker};
+use crate::live::socket_worker::SocketWorker;
+use crate::live::worker_window::PREFETCH_MAX;
 use crate::memory::{CONSUMER_BYTES, record_bytes};
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
@@ -87,9 +88,9 @@ impl JoinedGroup {
         }
         let group = joining.await?;
 
-        let resumed = request.resume.into_iter().flatten().map(|receipt| {
+        let resumed = request.resume.iter().flatten().map(|receipt| {
             let job = SentRecord {
-                lease: Some(receipt),
+                lease: Some(*receipt),
                 bytes: RESUMED_BYTES,
                 ..SentRecord::default()
             };
@@ -98,13 +99,7 @@ impl JoinedGroup {
         let records: SentRecords = resumed.collect();
 
         let answers = AnswerSender::new();
-        let worker = SocketWorker::new(
-            &group,
-            worker,
-            request.max,
-            request.handle_timeout,
-            answers.clone(),
-        );
+        let worker = SocketWorker::new(&group, worker, &request, answers.clone());
         if !records.is_empty() {
             worker.resume(&group, &records).await;
         }
@@ -475,20 +470,23 @@ impl JoinedGroups {
         let mut stored = Vec::new();
         for receipt in &settle.ack {
             stored.extend(
-                self.take(receipt)
+                self.take_answered(receipt)
                     .map(|(record, joined)| record.ack(&joined.group, &joined.answers)),
             );
         }
         for nack in &settle.nack {
-            stored
-                .extend(self.take(&nack.receipt).and_then(|(record, joined)| {
-                    record.nack(&joined.group, &joined.answers, nack)
-                }));
+            stored.extend(
+                self.take_answered(&nack.receipt)
+                    .and_then(|(record, joined)| record.nack(&joined.group, &joined.answers, nack)),
+            );
         }
         for reject in &settle.reject {
-            stored.extend(self.take(&reject.receipt).and_then(|(record, joined)| {
-                record.reject(&joined.group, &joined.answers, reject)
-            }));
+            stored.extend(
+                self.take_answered(&reject.receipt)
+                    .and_then(|(record, joined)| {
+                        record.reject(&joined.group, &joined.answers, reject)
+                    }),
+            );
         }
         self.requeue(requeue);
         self.requeue(&later);
@@ -501,13 +499,21 @@ impl JoinedGroups {
             .find_map(|joined| joined.records.get(receipt))
     }
 
-    fn take(&mut self, receipt: &str) -> Option<(SentRecord, &JoinedGroup)> {
+    fn take(&mut self, receipt: &str) -> Option<(SentRecord, &mut JoinedGroup)> {
         self.all.iter_mut().find_map(|joined| {
             let record = joined.records.remove(receipt)?;
             joined.bytes -= record.bytes;
-            joined.worker.answers += 1;
-            Some((record, &*joined))
+            Some((record, joined))
         })
+    }
+
+    /// Takes a record that the worker has handled, which counts for its rate.
+    fn take_answered(&mut self, receipt: &str) -> Option<(SentRecord, &JoinedGroup)> {
+        let (record, joined) = self.take(receipt)?;
+        if let Some((partition, _)) = record.turn {
+            joined.worker.window.note_answer(partition);
+        }
+        Some((record, joined))
     }
 
     /// Notifies all members that the broker is shutting down.

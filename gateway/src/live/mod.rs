@@ -22,6 +22,7 @@ mod subscribe;
 mod subscribers;
 mod unsent_jobs;
 mod upgrade;
+mod worker_window;
 
 use crate::routes::{Guard, Routes};
 

@@ -24,7 +24,7 @@ use crate::request::settlement::{Nack, Reject, Settle};
 const NAME_BYTES_MAX: usize = 256;
 /// Records of a consumer group that may be unsettled: the default and the maximum.
 const UNSETTLED_DEFAULT: usize = 100;
-const UNSETTLED_MAX: usize = 1_000;
+pub(super) const UNSETTLED_MAX: usize = 1_000;
 /// Receipts in `resume`: enough for the unsettled records, and for the answers without a reply.
 const RESUMED_MAX: usize = 4_096;
 
@@ -118,6 +118,8 @@ pub(super) struct Join {
     pub(super) resume: Option<Vec<LoanReceipt>>,
     /// The member of the worker's last connection. Only with `resume`.
     pub(super) previous: Option<MemberId>,
+    /// Whether a fast worker gets more than `max` records.
+    pub(super) takes_ahead: bool,
     /// How long the worker may take for a record. Only with `resume`.
     pub(super) handle_timeout: Option<Duration>,
 }
@@ -178,6 +180,10 @@ pub(crate) struct RequestFields {
     /// In a group with partition order, `nack` and `requeue` also give back the unanswered records
     /// that were sent later from the same partition. Default: false.
     requeue_later: Option<bool>,
+    /// A fast member gets records beyond `max` and `one_per_partition`, as many as it handles in
+    /// 50 ms, and has to give them back when it slows down. Needs `requeue_later`, and has no
+    /// effect with `handle_timeout_ms`. Default: false.
+    ahead: Option<bool>,
     /// The name of the worker in the list of jobs, at most 128 bytes.
     name: Option<String>,
     resume: Option<ResumeField>,
@@ -451,7 +457,13 @@ impl RequestFields {
             return Err("previous needs resume, which may be an empty list".to_owned());
         }
 
+        // Otherwise the records behind a failed one would overtake it.
         let requeues_later = self.requeue_later == Some(true);
+        let takes_ahead = self.ahead == Some(true);
+        if takes_ahead && !requeues_later {
+            return Err("ahead needs requeue_later".to_owned());
+        }
+
         Ok(Join {
             group: self.group()?,
             from: from.map_err(|wrong| format!("from: {wrong}"))?,
@@ -464,6 +476,7 @@ impl RequestFields {
             name: self.name,
             handle_timeout: handle_timeout_ms.map(Duration::from_millis),
             creates: self.create != Some(false),
+            takes_ahead,
             resume,
             previous,
             max,

@@ -21,8 +21,10 @@ use quorate_protocol::{GroupOrder, HoldMode, MemberWorker, RemoteWorker};
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::clock::GatewayClock;
+use crate::live::request::Join;
 use crate::live::sent_record::{AnswerSender, SentRecord, SentRecords};
 use crate::live::unsent_jobs::UnsentJobs;
+use crate::live::worker_window::{Prefetching, WorkerWindow};
 
 /// The default session timeout of a member that connects to the brokers itself.
 const LEASE_TIME: Duration = Duration::from_secs(10);
@@ -36,34 +38,18 @@ const RENEWAL_DELAY: Duration = Duration::from_secs(1);
 const RENEWED_TIME: Duration = LEASE_TIME
     .saturating_add(RENEWAL_INTERVAL)
     .saturating_add(RENEWAL_DELAY);
-/// A shorter `handle_timeout_ms` could expire for a prefetched job before that is given back.
-const PREFETCH_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// The most jobs whose leases are stored before the worker has slots for them.
-pub(super) const PREFETCH_MAX: usize = 1_000;
 
 type PendingAnswers = <SettleRecords as IntoFuture>::IntoFuture;
 
-/// How many jobs to prefetch after an interval with so many answers: those of half an interval.
-/// That hides the time of a commit from a fast worker, and a slow one keeps no job from the others.
-fn prefetch_after(answers: usize, handle_timeout: Option<Duration>) -> usize {
-    if handle_timeout.is_some_and(|limit| limit < PREFETCH_TIMEOUT_MIN) {
-        return 0;
-    }
-    (answers / 2).min(PREFETCH_MAX)
-}
-
 pub(super) struct SocketWorker {
     identity: RemoteWorker,
-    slots: usize,
+    pub(super) window: WorkerWindow,
     /// In partition order, records have no leases.
     pub(super) has_leases: bool,
     /// Whether it continues its jobs on another connection.
     pub(super) resumes: bool,
     pub(super) unsent: UnsentJobs,
-    /// The answers since the last check.
-    pub(super) answers: usize,
     sender: AnswerSender,
-    prefetch: usize,
     next_check: Pin<Box<Sleep>>,
     /// Starts at the join.
     clock: GatewayClock,
@@ -86,22 +72,22 @@ impl SocketWorker {
     pub(super) fn new(
         group: &Group,
         MemberWorker { worker, resumes }: MemberWorker,
-        slots: usize,
-        handle_timeout: Option<Duration>,
+        join: &Join,
         sender: AnswerSender,
     ) -> Self {
+        let has_leases = group.settings().order != GroupOrder::Partition;
+        let prefetching = Prefetching::of(join.takes_ahead, has_leases, join.handle_timeout);
+
         Self {
             identity: worker,
-            slots,
-            has_leases: group.settings().order != GroupOrder::Partition,
+            window: WorkerWindow::new(join.max, prefetching),
+            has_leases,
             resumes,
             unsent: UnsentJobs::default(),
-            answers: 0,
             sender,
-            prefetch: 0,
             next_check: Box::pin(sleep(Duration::ZERO)),
             clock: GatewayClock::start(),
-            handle_timeout,
+            handle_timeout: join.handle_timeout,
             next_renewal: Duration::ZERO,
             failures: Vec::new(),
             renewal: None,
@@ -149,21 +135,26 @@ impl SocketWorker {
 
     /// Gives back the unsent jobs, and takes no further one.
     pub(super) fn stop(&mut self, group: &Group) {
-        self.slots = 0;
-        self.prefetch = 0;
+        self.window.close();
         self.unsent = UnsentJobs::default();
         group.set_free_slots(0);
     }
 
     /// Lets the member take the records for which there is room beside the sent ones.
     pub(super) fn limit_member(&mut self, group: &Group, sent: &SentRecords) {
-        if self.prefetch > 0 && group.is_failing() {
-            self.prefetch = 0;
+        if self.window.prefetch() > 0 && group.is_failing() {
+            self.window.forget_rate();
             self.unsent = UnsentJobs::default();
         }
 
         let taken = sent.len() + self.unsent.count().jobs;
-        group.set_free_slots((self.slots + self.prefetch).saturating_sub(taken));
+        // Only a job with a lease can wait in the gateway.
+        let taken_max = if self.has_leases {
+            self.window.taken_max()
+        } else {
+            self.window.sent_max()
+        };
+        group.set_free_slots(taken_max.saturating_sub(taken));
     }
 
     /// Stores the leases of the unsent jobs. Fails if the member cannot continue.
@@ -179,7 +170,7 @@ impl SocketWorker {
     }
 
     pub(super) fn has_free_slot(&self, sent: &SentRecords) -> bool {
-        sent.len() < self.slots
+        sent.len() < self.window.sent_max()
     }
 
     /// The next job with a stored lease, if a slot is free.
@@ -198,8 +189,7 @@ impl SocketWorker {
         let mut lost = Vec::new();
         let is_idle = sent.is_empty()
             && self.unsent.count().jobs == 0
-            && self.prefetch == 0
-            && self.answers == 0
+            && self.window.is_idle()
             && self.sender.is_idle();
         while !is_idle && self.next_check.as_mut().poll(cx).is_ready() {
             self.next_check.set(sleep(CHECK_INTERVAL));
@@ -239,14 +229,19 @@ impl SocketWorker {
     }
 
     fn adapt_prefetch(&mut self, group: &Group, sent: &SentRecords) {
-        let answers = std::mem::take(&mut self.answers);
-        if self.has_leases && self.slots > 0 && !group.is_failing() {
-            self.prefetch = prefetch_after(answers, self.handle_timeout);
+        if group.is_failing() {
+            self.window.forget_rate();
+        } else {
+            self.window.end_interval();
+        }
+        if !self.has_leases {
+            group.allow_ahead(|partition| self.window.ahead_in(partition));
         }
 
         // The margin keeps small changes of the rate from giving jobs back.
+        let free_slots = self.window.sent_max().saturating_sub(sent.len());
         self.unsent
-            .truncate(2 * self.prefetch + self.slots.saturating_sub(sent.len()));
+            .truncate(2 * self.window.prefetch() + free_slots);
         self.limit_member(group, sent);
     }
 
@@ -298,23 +293,4 @@ fn sent_receipts(sent: &SentRecords, leases: &[LoanReceipt]) -> Vec<String> {
     };
     let jobs = sent.iter().filter(|(_, job)| has_one(job));
     jobs.map(|(receipt, _)| receipt.clone()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn short_time_limit_allows_no_prefetch() {
-        let prefetch = |ms| prefetch_after(20, Some(Duration::from_millis(ms)));
-        assert_eq!([999, 1_000].map(prefetch), [0, 10]);
-    }
-
-    #[test]
-    fn prefetch_follows_the_rate_up_to_its_limit() {
-        assert_eq!(
-            [0, 1, 20, 2 * PREFETCH_MAX + 2].map(|answers| prefetch_after(answers, None)),
-            [0, 0, 10, PREFETCH_MAX]
-        );
-    }
 }

@@ -37,7 +37,7 @@ pub(super) struct Delivered {
 /// Which records may be delivered.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
-    /// Only from partitions with no record in flight.
+    /// Only from partitions with no record in flight, or with room for one that is sent ahead.
     pub(super) one: bool,
     /// In partition order: only those with at most so many earlier attempts.
     pub(super) attempts_max: u32,
@@ -360,12 +360,15 @@ impl OwnedPartition {
                 };
             }
         };
+        if wanted.one && !self.progress.has_room() {
+            return NextDelivery::Wait(None);
+        }
         match self.progress.take_retry(now) {
             Some(Ok((record, attempt))) => return delivered(record, attempt),
             Some(Err(due)) => return NextDelivery::Wait(Some(due)),
             None => {}
         }
-        while self.progress.may_deliver(feed.position(), wanted.one) {
+        while self.progress.may_deliver(feed.position()) {
             let expected = feed.position();
             let taken = feed.take();
             let found = match &taken {

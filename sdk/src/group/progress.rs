@@ -120,6 +120,8 @@ pub(super) struct PartitionProgress {
     pub(super) number: Option<u32>,
     /// Records that were delivered and not yet answered.
     delivered: BTreeMap<Offset, InFlightRecord>,
+    /// How many of them may wait behind the first, at a worker that keeps their order itself.
+    pub(super) ahead: usize,
     retries: VecDeque<PendingRetry>,
     /// Failed attempts of records that are not done.
     attempts: BTreeMap<Offset, u32>,
@@ -161,6 +163,7 @@ impl PartitionProgress {
             generation: assign.generation,
             number: Some(assign.assignment),
             delivered: BTreeMap::new(),
+            ahead: 0,
             retries: VecDeque::new(),
             attempts: assign.failed.iter().copied().collect(),
             waits: BTreeMap::new(),
@@ -281,14 +284,17 @@ impl PartitionProgress {
         sets.into_iter().flatten().any(|set| set.contains(offset))
     }
 
-    /// Whether the next record may be delivered now. `one`: only if no record of this partition is
-    /// in flight.
-    pub(super) fn may_deliver(&self, next: Offset, one: bool) -> bool {
+    /// Whether concurrent handlers may have another record of this partition.
+    pub(super) fn has_room(&self) -> bool {
+        self.delivered.len() <= self.ahead
+    }
+
+    /// Whether the next record may be delivered now.
+    pub(super) fn may_deliver(&self, next: Offset) -> bool {
         let first = self.delivered.first_key_value().map(|(offset, _)| *offset);
         let span = first.map_or(0, |first| next.distance_from(first));
         // A record that is to be redelivered holds back the records after it.
-        let is_free = self.retries.is_empty() && !(one && first.is_some());
-        is_free && !self.recalled && span < SPAN_MAX && !self.is_congested()
+        self.retries.is_empty() && !self.recalled && span < SPAN_MAX && !self.is_congested()
     }
 
     /// Whether so many failures wait to be sent that delivery pauses.

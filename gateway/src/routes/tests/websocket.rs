@@ -22,7 +22,7 @@ const REQUESTS: [&str; 9] = [
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
     "type=join request_id? group topics from? max? one_per_partition? raw? name? resume:array? previous? \
-     create? handle_timeout_ms? requeue_later?",
+     create? handle_timeout_ms? requeue_later? ahead?",
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend? extend_except? requeue?",
     "type=ping request_id?",

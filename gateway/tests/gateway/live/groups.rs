@@ -194,6 +194,45 @@ async fn stopped_member_gives_back_records_and_gets_no_more() {
 }
 
 #[quorate_tests::test]
+async fn fast_member_gets_records_ahead_in_their_order() {
+    let (server, mut admin) = orders().await;
+    let records = json!({"records": vec![json!({"value": 0}); 1_000]}).to_string();
+    let mut socket = Socket::admin(&server).await;
+    let mut join = json!({
+        "type": "join", "group": "billing", "topics": ["orders"], "max": 1,
+        "one_per_partition": true, "ahead": true,
+    });
+    let refused = socket.answer(join.clone()).await;
+    assert_eq!(refused["error"]["code"], "INVALID_REQUEST", "{refused}");
+
+    join["requeue_later"] = json!(true);
+    assert_eq!(socket.answer(join).await["type"], "ack");
+
+    // Until the gateway has seen its rate, the member has one record at a time.
+    let (mut unanswered, mut next) = (vec![event(&mut socket).await.2], 1);
+    while unanswered.len() < 2 {
+        if next % 1_000 == 1 {
+            admin.post("/v1/topics/orders/records", &records).await;
+        }
+        let request = json!({"type":"settle","ack":std::mem::take(&mut unanswered)});
+        socket.ask(request).await;
+
+        let mut has_reply = false;
+        while !has_reply || unanswered.is_empty() {
+            let mut message = socket.next().await;
+            if message["type"] == "event" {
+                assert_eq!(message["offset"], next);
+                next += 1;
+                unanswered.push(message["receipt"].take());
+            } else {
+                assert_eq!(message["type"], "ack", "{message}");
+                has_reply = true;
+            }
+        }
+    }
+}
+
+#[quorate_tests::test]
 async fn failed_record_takes_the_later_ones_back() {
     let (server, _admin) = orders().await;
     let mut socket = Socket::admin(&server).await;

@@ -51,11 +51,11 @@ fn failed_record_holds_back_the_next_until_it_is_due() {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
     assert_eq!(progress.deliver(at(0), NOW), 1);
     assert!(progress.answer(at(0), retry(0), RULES, NOW));
-    assert!(!progress.may_deliver(at(1), false));
+    assert!(!progress.may_deliver(at(1)));
     let due = NOW + Duration::from_secs(1);
     assert!(matches!(progress.take_retry(NOW), Some(Err(at)) if at == due));
     assert!(matches!(progress.take_retry(due), Some(Ok((_, 2)))));
-    assert!(progress.may_deliver(at(1), false));
+    assert!(progress.may_deliver(at(1)));
     progress.answer(at(0), retry(0), RULES, due);
     let due = due + Duration::from_secs(2);
     assert!(matches!(progress.take_retry(due), Some(Ok((_, 3)))));
@@ -104,7 +104,7 @@ fn recalled_partition_is_released_after_the_last_answer() {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
     progress.deliver(at(0), NOW);
     progress.recalled = true;
-    assert!(!progress.may_deliver(at(1), false));
+    assert!(!progress.may_deliver(at(1)));
     assert!(progress.next_request(1, true).is_none());
     progress.answer(at(0), Answer::Done, RULES, NOW);
     assert!(progress.next_request(2, true).unwrap().release);
@@ -203,12 +203,12 @@ fn rejected_records_are_never_sent_as_done() {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
     let count = UNSENT_MAX as u64;
     for offset in (0..count).map(at) {
-        assert!(progress.may_deliver(offset, false));
+        assert!(progress.may_deliver(offset));
         progress.deliver(offset, NOW);
         let reason = String::new();
         progress.answer(offset, Answer::Reject { reason }, RULES, NOW);
     }
-    assert!(!progress.may_deliver(at(count), false));
+    assert!(!progress.may_deliver(at(count)));
     assert_eq!(progress.next_open(), at(count));
     let last = progress.last_answers();
     let _confirmed = progress.wait_for(last[0]);
@@ -239,9 +239,7 @@ fn scattered_answers_take_several_requests() {
 fn program_is_not_far_ahead_of_its_first_open_record() {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
     progress.deliver(at(0), NOW);
-    assert!(
-        progress.may_deliver(at(SPAN_MAX - 1), false) && !progress.may_deliver(at(SPAN_MAX), false)
-    );
+    assert!(progress.may_deliver(at(SPAN_MAX - 1)) && !progress.may_deliver(at(SPAN_MAX)));
 }
 
 #[test]

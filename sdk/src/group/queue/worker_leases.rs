@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorate_protocol::{HoldMode, MemberId, RemoteWorker};
+use quorate_protocol::{HoldMode, MemberId, PartitionId, RemoteWorker, TopicId};
 
 use crate::error::{Error, Result};
 use crate::group::owned::BrokerSession;
@@ -85,6 +85,16 @@ impl Group {
         let limit = state.in_flight + slots;
         if std::mem::replace(&mut state.in_flight_limit, limit) != limit {
             state.brokers.values_mut().for_each(BrokerSession::add_work);
+        }
+    }
+
+    /// Lets [`Self::next_independent`] deliver so many further records of each owned partition while
+    /// one is in flight. The caller keeps their order.
+    #[doc(hidden)]
+    pub fn allow_ahead(&self, records: impl Fn((TopicId, PartitionId)) -> usize) {
+        let mut state = self.assigned.state.lock();
+        for (partition, owned) in &mut state.partitions {
+            owned.progress.ahead = records(*partition);
         }
     }
 
