@@ -249,7 +249,7 @@ impl CStringStore {
         }
 
         let kept = self.header_names.entry(header_name.into());
-        kept.or_insert(until_nul(header_name)).as_ptr()
+        kept.or_insert_with(|| until_nul(header_name)).as_ptr()
     }
 
     fn topic_and_broker(&mut self, record: &Record) -> (*const c_char, *const c_char) {

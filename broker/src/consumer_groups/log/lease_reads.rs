@@ -136,7 +136,8 @@ struct LeasedBatches<'a> {
 impl<'a> LeasedBatches<'a> {
     /// The wanted ranges that end after an offset.
     fn still_wanted(&self, from: Offset) -> &'a [(Offset, Offset)] {
-        &self.wanted[self.wanted.partition_point(|(_, to)| *to <= from)..]
+        let done = self.wanted.partition_point(|(_, to)| *to <= from);
+        self.wanted.split_at(done).1
     }
 
     fn next_wanted(&self) -> Option<Offset> {
@@ -155,7 +156,7 @@ impl<'a> LeasedBatches<'a> {
             }
 
             let wanted = self.still_wanted(base.max(from));
-            let wanted = &wanted[..wanted.partition_point(|(from, _)| *from < end)];
+            let (wanted, _) = wanted.split_at(wanted.partition_point(|(from, _)| *from < end));
             let keep = |plain: &RecordBatch| self.partition.keep_pieces(self.term, plain);
             for part in parts(batch, wanted, self.partition.decompressed(), keep) {
                 self.bytes += part.len();
