@@ -2,14 +2,14 @@
 # Packs the package, installs it outside the checkout, and runs the tests there against real
 # brokers.
 #
-#   node/test.sh [--browser] [--tests-of TREE] [--skip PATTERN]... [NODE]...
+#   node/test.sh [--browser] [--tests-of TREE] [--skip PATTERN]...
 #
 # --browser   run the tests of the entry for web pages instead; needs Chromium and chromedriver
 # --tests-of  compile and run the tests of this source tree, with the package of this checkout
-# --skip      leave out the tests whose names match this regular expression; needs Node 22
+# --skip      leave out the tests whose names match this regular expression
 #
-# NODE is a program that runs the tests; default: node. QUORATE_BIN names the program `quorate`;
-# default: target/debug/quorate, or that of CARGO_TARGET_DIR.
+# QUORATE_BIN names the program `quorate`; default: target/debug/quorate, or that of
+# CARGO_TARGET_DIR.
 set -euo pipefail
 other_tree=
 browser=
@@ -19,7 +19,7 @@ while [ $# -gt 0 ]; do
     --browser) browser=1; shift; continue ;;
     --tests-of) other_tree=$(realpath "$2") ;;
     --skip) options+=("--test-skip-pattern=$2") ;;
-    *) break ;;
+    *) echo "test.sh: unknown argument $1; the header of this script has its usage" >&2; exit 2 ;;
   esac
   shift 2
 done
@@ -67,10 +67,10 @@ npm install --silent --offline ./quorate-*.tgz
 echo "import { Client } from 'quorate'; export const ping: Promise<void> = new Client({ token: process.env.TOKEN }).ping();" >typed.cts
 "$modules/.bin/tsc" --noEmit --strict --exactOptionalPropertyTypes --skipLibCheck --module node16 --typeRoots "$modules/@types" --types node typed.cts
 
-# run_tests NODE FILE
+# run_tests FILE
 run_tests() {
   set -m
-  timeout --foreground 600 "$1" "${options[@]}" "$2" &
+  timeout --foreground 600 node "${options[@]}" "$1" &
   tests=$!
   set +m
   wait "$tests"
@@ -83,23 +83,20 @@ if [ -n "$browser" ]; then
   [ -z "$warnings" ] || { echo "test.sh: Vite says: $warnings" >&2; exit 1; }
 
   ln -s "$modules"/{react,react-dom,vite} node_modules
-  run_tests node browser.test.js
-  [ ! -f pages.test.js ] || run_tests node pages.test.js
+  run_tests browser.test.js
+  [ ! -f pages.test.js ] || run_tests pages.test.js
   exit
 fi
 
-for node in "${@:-node}"; do
-  "$node" --version
-  "$node" --input-type=commonjs -e 'require("quorate").Client.name'
-  "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate").Client.name'
-  run_tests "$node" client.test.js
-  [ ! -f groups.test.js ] || run_tests "$node" groups.test.js
-  [ ! -f fast-workers.test.js ] || run_tests "$node" fast-workers.test.js
+node --version
+node --input-type=commonjs -e 'require("quorate").Client.name'
+node --no-experimental-require-module --input-type=commonjs -e 'require("quorate").Client.name'
+run_tests client.test.js
+[ ! -f groups.test.js ] || run_tests groups.test.js
+[ ! -f fast-workers.test.js ] || run_tests fast-workers.test.js
 
-  # Only these tests have the optional dependency.
-  ln -s "$modules/@opentelemetry" node_modules/@opentelemetry
-  "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate/opentelemetry").enableOpenTelemetry()'
-  run_tests "$node" opentelemetry.test.js
-  rm node_modules/@opentelemetry
-done
+# Only these tests have the optional dependency.
+ln -s "$modules/@opentelemetry" node_modules/@opentelemetry
+node --no-experimental-require-module --input-type=commonjs -e 'require("quorate/opentelemetry").enableOpenTelemetry()'
+run_tests opentelemetry.test.js
 tests=

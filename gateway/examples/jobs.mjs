@@ -1,5 +1,5 @@
 // Publishes three jobs, follows their topic, and handles jobs as a member of a consumer group, over
-// one WebSocket. Needs Node 22 and no packages. Started twice, the two processes share the jobs.
+// one WebSocket. Needs Node 26 and no packages. Started twice, the two processes share the jobs.
 //
 //   quorate dev -- sh -c \
 //     'NODE_EXTRA_CA_CERTS=$QUORATE_CLIENT__CA_FILE node gateway/examples/jobs.mjs'

@@ -1,5 +1,5 @@
 // The part of RFC 6455 that the gateway uses. Node's own WebSocket takes no CA or client
-// certificate, does not say why a connection was refused, and needs a flag in Node 20.
+// certificate, and does not say why a connection was refused.
 
 import { randomBytes } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';

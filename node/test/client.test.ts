@@ -509,7 +509,7 @@ test('unknown option gives one warning, and a failing onWarning ends nothing', a
     warnings.push(message);
     throw new Error('no logger');
   };
-  const [warned, fallback] = [connect({ onWarning }), once(process, 'warning')];
+  const [warned, fallback] = [connect({ onWarning }), new Promise<Error>((resolve) => process.once('warning', resolve))];
   for (const json of numbers(2)) await warned.publish('warned', { json }, { colour: 'red', ack: null } as never);
   assert.deepEqual(warnings, ['`colour` is no option of publish, and is ignored; the options are ack, signal']);
   assert.match(String(await fallback), /colour.*no logger/);

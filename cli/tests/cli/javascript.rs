@@ -11,23 +11,20 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/examples/
 /// Ends the example, which runs for ever, if it prints fewer lines than the test waits for.
 const TIME_LIMIT: &str = "data:text/javascript,setTimeout(()=>process.exit(1),60000)";
 
-/// The options with which Node has WebSockets; `None` if it is missing or too old.
-fn node_options(home: &Home) -> Option<&'static [&'static str]> {
-    let choices: [&[&str]; 2] = [&[], &["--experimental-websocket"]];
-    choices.into_iter().find(|options| {
-        let mut node = home.program("node");
-        let ran = node.args(*options).args(["-e", "WebSocket"]).output();
-        ran.is_ok_and(|ran| ran.status.success())
-    })
+fn has_node(home: &Home) -> bool {
+    let ran = home.program("node").args(["-e", "WebSocket"]).output();
+    ran.is_ok_and(|ran| ran.status.success())
 }
 
 #[quorate_tests::test]
 fn example_publishes_follows_and_handles_its_jobs() {
     let home = Home::new();
-    let Some(options) = node_options(&home) else {
-        let why = "there is no node of version 20.10 or newer";
-        return could_not_run("the example in JavaScript", why);
-    };
+    if !has_node(&home) {
+        return could_not_run(
+            "the example in JavaScript",
+            "there is no node with WebSockets",
+        );
+    }
     let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
     let mut dev = JsonProcess::start(&mut home.command(&dev));
     let ready = dev.event("ready");
@@ -35,8 +32,7 @@ fn example_publishes_follows_and_handles_its_jobs() {
     std::fs::write(home.path("token"), text(&ready["gateway_token"])).unwrap();
     let url = format!("https://{}", text(&ready["brokers"][0]["gateway"]));
     let mut node = home.program("node");
-    node.args(options)
-        .args(["--import", TIME_LIMIT, EXAMPLE])
+    node.args(["--import", TIME_LIMIT, EXAMPLE])
         .env("QUORATE_GATEWAY_URL", url)
         .env("QUORATE_GATEWAY_TOKEN_FILE", home.path("token"))
         .env("NODE_EXTRA_CA_CERTS", text(&ready["ca_file"]));
