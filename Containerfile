@@ -1,7 +1,7 @@
 # An image with nothing but the `quorate` command and its licences: docker build -f Containerfile -t quorate .
 
-# Any Debian image with Rust 1.95 or newer from rustup, and a C compiler.
-ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
+# Any Debian image with Rust 1.100 or newer from rustup, and a C compiler.
+ARG RUST_IMAGE=docker.io/library/rust:1.100-bookworm
 
 # packaging/build-image replaces this stage with a directory.
 FROM ${RUST_IMAGE} AS files

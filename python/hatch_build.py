@@ -78,7 +78,7 @@ def _cargo(*arguments: str, environment: dict[str, str] | None = None) -> str:
     command = ["cargo", *arguments]
     ended = subprocess.run(command, cwd=_WORKSPACE, env=environment, stdout=subprocess.PIPE)
     if ended.returncode != 0:
-        _fail(f"`{' '.join(command)}` failed; it needs Rust 1.95 or newer and a C compiler")
+        _fail(f"`{' '.join(command)}` failed; it needs Rust 1.100 or newer and a C compiler")
     return ended.stdout.decode()
 
 
@@ -90,7 +90,7 @@ def _build(profile: str) -> tuple[Path, Path]:
         _fail("the package needs a 64-bit Python; on a 32-bit device, use the C library")
     if shutil.which("cargo") is None:
         _fail(
-            "cargo is not on the PATH; install Rust 1.95 or newer and a C compiler, "
+            "cargo is not on the PATH; install Rust 1.100 or newer and a C compiler, "
             "or install a wheel that was built for this machine"
         )
     environment = dict(os.environ)

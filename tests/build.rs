@@ -4,6 +4,9 @@
 //! Exports those functions, because newer versions of the crate `getrandom` look them up with
 //! `dlsym`. That has no effect on programs that do not define them.
 
+// A dependency only for its features.
+use syn as _;
+
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rustc-check-cfg=cfg(simulator)");

@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Once;
 use std::sync::atomic::{AtomicI32, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::RecursiveRwLock;
 use quorate::ErrorCode;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tracing::field::{Field, Visit};
@@ -51,7 +51,7 @@ struct Output {
     level: LevelFilter,
 }
 
-static OUTPUT: RwLock<Output> = RwLock::new(Output {
+static OUTPUT: RecursiveRwLock<Output> = RecursiveRwLock::new(Output {
     sink: Sink::Warnings,
     level: LevelFilter::WARN,
 });
@@ -105,7 +105,7 @@ struct LogSubscriber;
 
 impl Subscriber for LogSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let output = OUTPUT.read_recursive();
+        let output = OUTPUT.read();
         // Dependencies also warn of conditions that the client deals with.
         let is_wanted =
             !matches!(output.sink, Sink::Warnings) || metadata.target().starts_with("quorate");
@@ -113,7 +113,7 @@ impl Subscriber for LogSubscriber {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(OUTPUT.read_recursive().level)
+        Some(OUTPUT.read().level)
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
@@ -157,7 +157,7 @@ impl Visit for LogLine {
 
 fn write(metadata: &Metadata<'_>, line: LogLine) {
     let text = line.message + &line.fields;
-    let output = OUTPUT.read_recursive();
+    let output = OUTPUT.read();
     match &output.sink {
         Sink::Warnings => write_warning(metadata, &text),
         Sink::Nowhere => {}

@@ -267,7 +267,7 @@ impl Gateway {
         loop {
             report(*refused.borrow_and_update());
             if refused.changed().await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<()>().await;
             }
         }
     }

@@ -307,7 +307,7 @@ mod tests {
         assert!(Bounded::<u8, 3>::new(vec![1, 2, 3]).is_ok());
         let refused = Bounded::<u8, 3>::new(vec![1, 2, 3, 4]).unwrap_err();
         assert_eq!(refused.to_string(), "4 items exceed the maximum of 3");
-        let bytes = postcard::to_stdvec(&vec![1u8, 2, 3, 4]).unwrap();
+        let bytes = postcard::to_vec(&vec![1u8, 2, 3, 4]).unwrap();
         assert!(postcard::from_bytes::<Bounded<u8, 3>>(&bytes).is_err());
         assert_eq!(
             &*postcard::from_bytes::<Bounded<u8, 4>>(&bytes).unwrap(),
@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn announced_length_above_the_maximum_is_refused() {
-        let bomb = postcard::to_stdvec(&1_000_000_000u32).unwrap();
+        let bomb = postcard::to_vec(&1_000_000_000u32).unwrap();
         assert_eq!(bomb.len(), 5);
         assert!(postcard::from_bytes::<Bounded<u64, 1024>>(&bomb).is_err());
         assert!(postcard::from_bytes::<Text<1024>>(&bomb).is_err());
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn decoded_list_has_no_unused_capacity() {
         let items: Vec<u64> = (0..10_000).collect();
-        let bytes = postcard::to_stdvec(&items).unwrap();
+        let bytes = postcard::to_vec(&items).unwrap();
         let list: Bounded<u64, 10_000> = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(&*list, items);
         assert_eq!(list.into_vec().capacity(), 10_000);

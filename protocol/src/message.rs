@@ -168,7 +168,7 @@ fn finish(kind: Kind, rest: &[u8]) -> Result<(), DecodeError> {
 
 /// Appends `value` field by field.
 pub(crate) fn encode_fields<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    let done = postcard::serialize_with_flavor(value, Tail(out));
+    let done = postcard::serialize_with_flavor(value, out);
     assert!(
         done.is_ok(),
         "wire types have lengths known in advance and always encode"
@@ -199,35 +199,17 @@ pub(crate) fn decode_all<'a, T: Deserialize<'a>>(
     Err(DecodeError::Malformed { what, why })
 }
 
-fn reason(error: &postcard::Error) -> &'static str {
+fn reason<P, F>(error: &postcard::DeserializerError<P, F>) -> &'static str {
+    use postcard::DecodeError::{BadBool, BadOption, BadUtf8, BadVarint, Pop};
+    use postcard::DeserializerError::Decode;
+
     match error {
-        postcard::Error::DeserializeUnexpectedEnd => "the bytes end inside a field",
-        postcard::Error::DeserializeBadVarint => "a number is too large for its field",
-        postcard::Error::DeserializeBadBool => "a boolean field is neither 0 nor 1",
-        postcard::Error::DeserializeBadOption => "an optional field is neither absent nor present",
-        postcard::Error::DeserializeBadUtf8 => "a text field is not UTF-8",
+        Decode(Pop(_)) => "the bytes end inside a field",
+        Decode(BadVarint) => "a number is too large for its field",
+        Decode(BadBool) => "a boolean field is neither 0 nor 1",
+        Decode(BadOption) => "an optional field is neither absent nor present",
+        Decode(BadUtf8) => "a text field is not UTF-8",
         _ => "a field has an invalid length or value",
-    }
-}
-
-/// Lets the serializer append to a vector.
-struct Tail<'a>(&'a mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Tail<'_> {
-    type Output = ();
-
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
     }
 }
 

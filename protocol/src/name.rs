@@ -153,9 +153,9 @@ mod tests {
 
     #[test]
     fn decoding_checks_the_name() {
-        let bytes = postcard::to_stdvec("bad name").unwrap();
+        let bytes = postcard::to_vec("bad name").unwrap();
         assert!(postcard::from_bytes::<TopicName>(&bytes).is_err());
-        let bytes = postcard::to_stdvec("good").unwrap();
+        let bytes = postcard::to_vec("good").unwrap();
         assert_eq!(
             postcard::from_bytes::<TopicName>(&bytes).unwrap().as_str(),
             "good"

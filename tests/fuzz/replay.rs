@@ -1,11 +1,6 @@
 //! The fuzz targets pass on the committed inputs.
 //!
 //! The targets of the gateway, of spools and of backups are replayed in their own crates.
-#![expect(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a target reports a failure with a panic"
-)]
 
 #[path = "src/batches.rs"]
 mod batches;

@@ -63,14 +63,12 @@
 
 #![forbid(unsafe_code)]
 #![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::print_stderr,
-    clippy::print_stdout,
     clippy::missing_panics_doc,
-    reason = "a failing test should stop where it fails, and report what it could not run"
+    reason = "a failing test should stop where it fails"
 )]
+
+// Dependencies only for their features.
+use {opentelemetry_sdk as _, quorate_json as _};
 
 use std::io;
 use std::io::Write;

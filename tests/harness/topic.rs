@@ -89,7 +89,6 @@ pub async fn check_history(client: &Client, history: &History, what: &str) -> Ve
 }
 
 /// Checks that reading a range of offsets, or of times, returns exactly that part of the log.
-#[expect(clippy::indexing_slicing, reason = "both indices are below the length")]
 async fn assert_ranges_are_exact(client: &Client, partition: u32, log: &[ObservedRecord]) {
     let mine = log
         .iter()

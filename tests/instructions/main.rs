@@ -13,11 +13,6 @@
 //! The counts are those of the simulator's build, which is optimised but checks for overflows. A
 //! release takes fewer instructions, which
 //! `cargo bench -p quorate-tests --bench instructions` counts without budgets.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "its output is its purpose"
-)]
 
 mod brokers;
 mod budget;

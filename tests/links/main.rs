@@ -3,10 +3,6 @@
 //! Each cell has a thread, a network namespace and a link of its own, so they run concurrently.
 //!
 //! `tests/harness/links/mod.rs` has the commands, and what a cell must achieve.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a failing setup should stop where it fails"
-)]
 
 mod audit;
 mod commands;

@@ -1,11 +1,5 @@
 //! The attribute `#[quorate_tests::test]`.
 
-#![expect(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "the compiler reports a panic of a macro as an error at the attribute"
-)]
-
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
 /// Makes a function a test that fails if it does not end before its deadline. An `async` function

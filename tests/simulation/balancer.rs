@@ -99,7 +99,7 @@ pub(crate) async fn observe(
         let now = Arc::clone(&topology.borrow_and_update());
         WATCHED.with_borrow_mut(|watched| watched.check(now));
         if topology.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -239,7 +239,7 @@ impl BrokerHost {
                 Ok(quorate_broker::transport::Socket::Other(socket))
             }),
             storage: Arc::new(Mounted::new(&self.disk, power)),
-            crypto: Crypto::of(rustls::crypto::ring::default_provider()),
+            crypto: Crypto::of(seeded_crypto()),
             clock: Arc::new(self.clock.clone()),
             entropy: Arc::new(move || {
                 let mut random = entropy.lock();
@@ -278,6 +278,11 @@ async fn run_broker(
         }
     };
     *control.phase.lock() = Phase::Ended(end);
+}
+
+#[expect(deprecated, reason = "only the entropy of ring can be seeded")]
+fn seeded_crypto() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 fn name(id: u16) -> String {
@@ -343,7 +348,7 @@ pub(crate) fn client_environment(
     };
     quorate::Environment {
         sockets: Arc::new(bind),
-        crypto: Arc::new(rustls::crypto::ring::default_provider()),
+        crypto: Arc::new(seeded_crypto()),
         wall: Some(clock::wall_micros),
     }
 }

@@ -61,15 +61,10 @@
 //!   deletion. These histories are too short for a second pass of the scrubber.
 
 #![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::print_stderr,
-    clippy::print_stdout,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_possible_wrap,
-    reason = "a simulation that cannot continue should panic with the reason"
+    reason = "the numbers of a simulation are small"
 )]
 
 #[cfg(simulator)]

@@ -102,7 +102,7 @@ pub(crate) async fn work(connecting: Connecting, name: String, shared: Shared) {
     let attempts_max = shared.handled.lock().attempts_max.to_string();
     // What these members have acknowledged must stay so, as if they were still running.
     let mut closed = Vec::new();
-    for number in 0_u32.. {
+    for number in 0..=u32::MAX {
         while is_absent(&shared) {
             tokio::time::sleep(PAUSE).await;
         }

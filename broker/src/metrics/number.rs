@@ -72,7 +72,7 @@ impl Gauge {
         // The closure always returns `Some`, so the update cannot fail.
         let set = Ordering::Relaxed;
         let fetch = Ordering::Relaxed;
-        let _ = self.0.fetch_update(set, fetch, changed);
+        let _ = self.0.try_update(set, fetch, changed);
     }
 }
 

@@ -77,7 +77,7 @@ impl RecentKeys {
             .rev()
             .take_while(|(offset, _)| *offset >= from);
         let newest = since.find(|(_, hash)| hash | 1 == wanted | 1);
-        Ok(newest.map(|(offset, hash)| Some(*offset).filter(|_| hash & 1 == 0)))
+        Ok(newest.map(|(offset, hash)| (hash & 1 == 0).then_some(*offset)))
     }
 }
 
@@ -112,9 +112,7 @@ mod tests {
         for key in keys {
             let record = RecordDraft {
                 key: Some(key.trim_start_matches('-').as_bytes()),
-                value: Some(b"")
-                    .filter(|_| !key.starts_with('-'))
-                    .map(|value| &value[..]),
+                value: (!key.starts_with('-')).then_some(b""),
                 headers: &[],
                 timestamp_us: 5,
                 id: None,

@@ -39,8 +39,8 @@ fn parse(text: &str) -> Option<SocketAddr> {
         IpAddr::V4(Ipv4Addr::from(word(0)?))
     } else {
         let mut bytes = [0; 16];
-        for (at, place) in bytes.chunks_exact_mut(4).enumerate() {
-            place.copy_from_slice(&word(at)?);
+        for (at, place) in bytes.as_chunks_mut().0.iter_mut().enumerate() {
+            *place = word(at)?;
         }
         IpAddr::V6(Ipv6Addr::from(bytes))
     };

@@ -110,7 +110,7 @@ impl Output {
     pub(crate) fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
         let mut table = Table::new();
         table
-            .load_preset(comfy_table::presets::NOTHING)
+            .load_style(comfy_table::presets::NOTHING)
             .set_header(head)
             .add_rows(rows);
         self.line(table.trim_fmt())

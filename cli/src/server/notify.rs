@@ -59,7 +59,7 @@ impl SystemdNotifier {
     /// Sends heartbeats while the broker is live. Never returns.
     pub(crate) async fn watch(&self, works: impl Fn() -> bool) -> Infallible {
         let Some(time) = self.watchdog.filter(|time| !time.is_zero()) else {
-            return future::pending().await;
+            future::pending().await
         };
         loop {
             if works() {

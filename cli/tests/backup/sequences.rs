@@ -193,7 +193,7 @@ impl Run {
                 let order = self.source.client.publish("orders", name.clone());
                 order.await.unwrap();
                 self.model.orders.push(name.clone());
-                self.change(key, Some(name).filter(|_| !deletes)).await;
+                self.change(key, (!deletes).then_some(name)).await;
             }
             Step::Forget { key } => {
                 let tombstone = self.change(key, None).await;

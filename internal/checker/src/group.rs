@@ -187,10 +187,9 @@ impl<Lease: RecordLease> GroupChecker<Lease> {
             ("G6", format!("in delivery {}", history.deliveries))
         } else if attempts_max > 0 && attempt > attempts_max {
             ("G6", "instead of being parked".to_owned())
-        } else if let Some(later) = later.filter(|_| is_open) {
-            ("G7", format!("after {later} was handled"))
         } else {
-            return None;
+            let later = later.filter(|_| is_open)?;
+            ("G7", format!("after {later} was handled"))
         };
         Some(format!(
             "{promise} {partition}@{offset} comes to {member} for attempt {attempt} {why}"

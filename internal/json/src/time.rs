@@ -19,7 +19,7 @@ pub fn seconds(time: SystemTime) -> String {
 /// Reads a time such as `2026-12-22T12:00:03Z`.
 #[must_use]
 pub fn parse_time(text: &str) -> Option<SystemTime> {
-    text.parse::<Timestamp>().ok().map(SystemTime::from)
+    text.parse::<Timestamp>().ok()?.try_into().ok()
 }
 
 fn stamp(time: SystemTime) -> Timestamp {

@@ -36,7 +36,6 @@ pub type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Sen
 pub type Resolver = Arc<dyn Fn(String) -> Lookup + Send + Sync>;
 
 /// Asks the system's resolver, unless the host is an IP address.
-#[must_use]
 pub fn system_lookup(name: String) -> Lookup {
     Box::pin(async { Ok(tokio::net::lookup_host(name).await?.collect()) })
 }

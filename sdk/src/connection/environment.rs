@@ -57,6 +57,7 @@ fn provider() -> CryptoProvider {
 }
 
 #[cfg(all(feature = "ring", not(feature = "aws-lc-rs")))]
+#[expect(deprecated, reason = "the program has chosen ring, for its size")]
 fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

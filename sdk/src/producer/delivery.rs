@@ -63,6 +63,7 @@ impl Delivery {
     ///
     /// # Errors
     /// The message failed, or has no receipt within the delivery timeout.
+    #[expect(clippy::result_large_err, reason = "the error returns the message")]
     pub async fn or_message(self, message: Message) -> Result<Receipt, Undelivered> {
         self.await.map_err(|error| Undelivered { message, error })
     }

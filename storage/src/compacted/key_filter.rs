@@ -79,7 +79,7 @@ impl KeyFilterBuilder {
         file: Arc<dyn File>,
         position: u64,
     ) -> Result<KeyFilter, Fault> {
-        for block in self.bytes.chunks_exact_mut(BLOCK_BYTES) {
+        for block in self.bytes.as_chunks_mut::<BLOCK_BYTES>().0 {
             let (bits, sum) = block.split_at_mut(BLOCK_BITS / 8);
             sum.copy_from_slice(&crc32c(bits).to_le_bytes());
         }

@@ -172,7 +172,7 @@ impl Reserve {
         let left = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
         let before = self
             .unchecked
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, left);
         if before.is_ok_and(|before| before <= bytes) {
             (self.check)();
         }

@@ -60,7 +60,7 @@ impl Brokers {
 
     fn shard(&mut self, id: u64) -> Option<&mut Shard<TestMachine>> {
         let process = self.sim.nodes.get_mut(&id)?.process.as_mut()?;
-        Some(&mut process.shard).filter(|_| self.stuck != Some(id))
+        (self.stuck != Some(id)).then_some(&mut process.shard)
     }
 
     fn enrolled(&mut self) -> Vec<u64> {

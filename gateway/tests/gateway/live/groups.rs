@@ -212,7 +212,9 @@ async fn fast_member_gets_records_ahead_in_their_order() {
     let (mut unanswered, mut next) = (vec![event(&mut socket).await.2], 1);
     while unanswered.len() < 2 {
         if next % 1_000 == 1 {
-            admin.post("/v1/topics/orders/records", &records).await;
+            admin
+                .post("/v1/topics/orders/records", records.clone())
+                .await;
         }
         let request = json!({"type":"settle","ack":std::mem::take(&mut unanswered)});
         socket.ask(request).await;

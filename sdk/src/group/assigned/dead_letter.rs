@@ -115,9 +115,11 @@ impl Assigned {
                 return false;
             };
             owned.progress.begin_dead_letter(delivered.record.offset);
-            Some(owned.progress.generation)
-                .filter(|_| is_queue)
-                .unwrap_or_default()
+            if is_queue {
+                owned.progress.generation
+            } else {
+                Default::default()
+            }
         };
         let assigned = Arc::clone(self);
         let handle = self.handle.upgrade();

@@ -167,6 +167,6 @@ fn record_delivery(
         time: 0,
     };
     topic.history.see(calls.kind, seen);
-    calls.note_delivery(appended.into());
+    calls.note_delivery(appended.try_into().map_err(AttemptError::unexpected)?);
     Ok(position)
 }
