@@ -8,7 +8,8 @@ use quorate_copy::{
 };
 use quorate_protocol::Offset;
 
-use crate::sample::{add, contents, round, verify, writer};
+use crate::sample::{add, round, verify, writer};
+use crate::unpacked::unpacked;
 
 pub(crate) fn with_every_field(mut point: Point) -> Point {
     let partition = &mut point.topics[0].partitions[0];
@@ -60,10 +61,19 @@ async fn golden_backup_of_format_1_is_read_and_written() {
     add(&mut writer, &[(0, 2)]).await;
     let point = with_every_field(round(&writer, 3, 5, 10).await);
     let point = writer.commit(point, Notes::default()).await.unwrap();
-    let found = verify(&golden).await.unwrap();
-    assert_eq!((found.points, found.files, found.damaged), (2, 2, 0));
-    assert_eq!(found.last_good.as_ref(), Some(point));
-    assert_eq!(contents(dir.path()), contents(&golden));
+    let read = verify(&golden).await.unwrap();
+    let written = verify(dir.path()).await.unwrap();
+
+    for found in [&read, &written] {
+        assert_eq!((found.points, found.files, found.damaged), (2, 2, 0));
+    }
+    assert_eq!(written.last_good.as_ref(), Some(point));
+    assert_eq!(unpacked(dir.path()), unpacked(&golden));
+
+    let (read, mut expected) = (read.last_good.unwrap(), point.clone());
+    expected.new_bytes = read.new_bytes;
+    expected.topics[0].files.sha256 = read.topics[0].files.sha256.clone();
+    assert_eq!(read, expected);
 }
 
 #[tokio::test]

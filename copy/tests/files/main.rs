@@ -13,4 +13,5 @@ mod merging;
 mod pruning;
 mod sample;
 mod sharing;
+mod unpacked;
 mod writing;

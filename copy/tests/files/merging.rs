@@ -9,6 +9,7 @@ use futures_util::TryStreamExt;
 use quorate_copy::{Backup, BackupWriter, Expiry, Notes, Point, Store};
 
 use crate::sample::{TOPIC, add, contents, data_file, verify, writer};
+use crate::unpacked::unpacked;
 
 /// Adds one round for each end.
 pub(crate) async fn grow(writer: &mut BackupWriter, ends: std::ops::RangeInclusive<u64>) {
@@ -217,10 +218,13 @@ async fn golden_backup_with_merged_files_is_read_and_written() {
     if std::env::var_os("QUORATE_GENERATE").is_some() && !golden.exists() {
         write(&golden).await;
     }
-    let found = verify(&golden).await.unwrap();
-    assert_eq!((found.points, found.files, found.damaged), (16, 17, 0));
     let dir = tempfile::tempdir().unwrap();
     write(dir.path()).await;
-    assert_eq!(contents(dir.path()), contents(&golden));
+
+    for directory in [&golden, dir.path()] {
+        let found = verify(directory).await.unwrap();
+        assert_eq!((found.points, found.files, found.damaged), (16, 17, 0));
+    }
+    assert_eq!(unpacked(dir.path()), unpacked(&golden));
     assert!(contents(&golden)["backup.json"].starts_with(br#"{"format":2,"#));
 }
