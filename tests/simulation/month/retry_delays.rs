@@ -9,6 +9,8 @@ use crate::clock;
 
 /// A backoff begins when the answer reaches the leader, so it ends a little later there.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
+/// Half of the shortest time for which the jobs of a killed worker stay reserved.
+const WATCHED_TIME: Duration = Duration::from_secs(5);
 
 struct PendingRetry {
     due: Duration,
@@ -17,6 +19,25 @@ struct PendingRetry {
     /// Its worker was killed, which need not count as an attempt. It then keeps its place among the
     /// jobs that have not failed, so only a later one overtakes it.
     is_interrupted: bool,
+}
+
+/// Recognizes the jobs that killed workers had prefetched, which are interrupted too: their
+/// successors get later jobs while those are still reserved.
+struct Deploy {
+    watched_until: Duration,
+    /// The newest job of each partition until then.
+    newest: BTreeMap<PartitionId, usize>,
+}
+
+impl Deploy {
+    fn has_interrupted(&mut self, partition: PartitionId, job: usize) -> bool {
+        let newest = self.newest.entry(partition).or_default();
+        if clock::now() < self.watched_until {
+            *newest = job.max(*newest);
+            return false;
+        }
+        job < *newest
+    }
 }
 
 /// The longest times that retries have waited.
@@ -45,9 +66,7 @@ pub(super) struct RetryDelays {
     held: BTreeSet<usize>,
     /// How many deploys have killed the worker of each job.
     kills: BTreeMap<usize, u32>,
-    /// The first new job of each partition since the last deploy. Earlier ones that come after it
-    /// were prefetched by the killed workers, so they are interrupted too.
-    first_after_deploy: Option<BTreeMap<PartitionId, usize>>,
+    last_deploy: Option<Deploy>,
     longest: LongestDelays,
 }
 
@@ -80,8 +99,8 @@ impl RetryDelays {
     }
 
     fn was_prefetched_at_deploy(&mut self, partition: PartitionId, job: usize) -> bool {
-        let firsts = self.first_after_deploy.as_mut();
-        firsts.is_some_and(|firsts| job < *firsts.entry(partition).or_insert(job))
+        let deploy = self.last_deploy.as_mut();
+        deploy.is_some_and(|deploy| deploy.has_interrupted(partition, job))
     }
 
     /// `wait` is the time until the next attempt, if there is one.
@@ -94,7 +113,10 @@ impl RetryDelays {
 
     /// All workers are killed. The jobs that they held or had prefetched are back at `due`.
     pub(super) fn note_deploy(&mut self, due: Duration) {
-        self.first_after_deploy = Some(BTreeMap::new());
+        self.last_deploy = Some(Deploy {
+            watched_until: clock::now() + WATCHED_TIME,
+            newest: BTreeMap::new(),
+        });
         for retry in self.pending.values_mut() {
             retry.due = due.max(retry.due);
             retry.overtaken = None;
