@@ -115,7 +115,7 @@ pub use nat::{LONG_HEADER, Nat};
 pub use network::{CLIENT, DatagramCounter, Network};
 pub use plan::ClusterPlan;
 pub use ports::ReservedPorts;
-pub use process::{FIXED_SPACE, FailedStart, program};
+pub use process::{FIXED_SPACE, FailedStart, profile_directory, program};
 pub use reading::{kept_offsets, read_all, read_topic};
 pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;

@@ -127,6 +127,14 @@ fn spawn(launch: &Launch) -> Child {
         .unwrap()
 }
 
+/// Where Cargo puts the programs of this test's profile, such as `target/debug`.
+#[must_use]
+pub fn profile_directory() -> PathBuf {
+    // PROFILE/build/PACKAGE/HASH/out/TEST
+    let test = env::current_exe().unwrap();
+    test.ancestors().nth(5).unwrap().to_path_buf()
+}
+
 /// The tested binary: `QUORATE_BIN`, or the one in the build directory of this test. Cargo
 /// keeps that one current only for the tests of `quorate-cli`; others must build it first.
 #[must_use]
@@ -135,9 +143,7 @@ pub fn program() -> PathBuf {
         // Commands run in other directories.
         return std::path::absolute(named).unwrap();
     }
-    let test = env::current_exe().unwrap();
-    // target/<profile>/deps/<test>
-    let built = test.ancestors().nth(2).unwrap().join("quorate");
+    let built = profile_directory().join("quorate");
     assert!(
         built.exists(),
         "{} does not exist: run `cargo build --bin quorate` first, or name one in QUORATE_BIN",

@@ -256,6 +256,9 @@ fn node() -> Result {
 
 #[cfg(test)]
 mod tests {
+    // Only the test `architecture` needs it, which Cargo does not build by default.
+    use serde_json as _;
+
     use super::*;
 
     #[test]

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use quorate_tests::could_not_run;
+use quorate_tests::{could_not_run, profile_directory};
 use tempfile::TempDir;
 
 pub(crate) fn workspace() -> &'static Path {
@@ -14,13 +14,6 @@ pub(crate) fn workspace() -> &'static Path {
 /// A temporary directory; removed when the value is dropped.
 pub(crate) fn scratch() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
-}
-
-/// The output directory of this build, such as `target/debug`.
-pub(crate) fn built() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    // target/<profile>/deps/<test>
-    test.ancestors().nth(2).unwrap().to_path_buf()
 }
 
 /// A directory with `libquorate.so` and `libquorate.so.0`, as programs expect them.
@@ -34,7 +27,7 @@ pub(crate) struct Library {
 /// `cargo test` builds no library for C. Selecting the workspace and a test gives every dependency
 /// the features that it has under `cargo test --workspace`, so only the library itself is compiled.
 fn build() {
-    let built = built();
+    let built = profile_directory();
     let mut cargo = Command::new(env!("CARGO"));
     // Cargo has set these for this test. A build script that watches one of them would run again.
     for (name, _) in std::env::vars_os() {
@@ -70,7 +63,7 @@ pub(crate) fn library() -> &'static Library {
             Some(named) => PathBuf::from(named),
             None => {
                 build();
-                built().join("libquorate.so")
+                profile_directory().join("libquorate.so")
             }
         };
 

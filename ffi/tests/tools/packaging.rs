@@ -18,7 +18,9 @@ fn install(prefix: &Path) -> Command {
     support::library();
     let mut install = Command::new(support::workspace().join("ffi/install.sh"));
     install.arg("--prefix").arg(prefix);
-    install.arg("--from").arg(support::built());
+    install
+        .arg("--from")
+        .arg(quorate_tests::profile_directory());
     install
 }
 
@@ -330,7 +332,7 @@ fn cmake_builds_the_library_with_fetch_content() {
         example("publish.c").display(),
     );
     std::fs::write(dir.path().join("CMakeLists.txt"), project).unwrap();
-    let cargo = fake_cargo(dir.path(), &support::built());
+    let cargo = fake_cargo(dir.path(), &quorate_tests::profile_directory());
     let build = dir.path().join("build");
     let mut configure = Command::new("cmake");
     configure.arg("-S").arg(dir.path()).arg("-B").arg(&build);

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 
 use quorate::{Client, Message};
 use quorate_test::Cluster;
-use quorate_tests::long_timeout_variables;
+use quorate_tests::{long_timeout_variables, profile_directory};
 
 /// A running example. It is killed when this is dropped.
 struct Example {
@@ -61,11 +61,9 @@ fn variable((option, value): (&str, String)) -> (String, String) {
     (format!("QUORATE_{name}"), value)
 }
 
-/// Cargo builds the examples with the tests, beside them.
+/// Cargo builds the examples with the tests.
 fn program(name: &str) -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let dir = test.parent().and_then(|deps| deps.parent()).unwrap();
-    let program = dir.join("examples").join(name);
+    let program = profile_directory().join("examples").join(name);
     assert!(
         program.exists(),
         "{} is missing: cargo build --workspace --examples",

@@ -107,13 +107,18 @@ class RustBuilder:
 
     def _link_with_test_build(self, name: str, source: str) -> Path:
         artifacts = _artifacts(TEST_BUILD, ROOT)
-        sdk = _library(artifacts, "quorate")
-        tokio = _library(artifacts, "tokio")
+        # The metadata of a library is in a file of its own, and each crate has its own directory.
+        crates = [
+            f"--extern {crate}={quoted(_library(artifacts, crate).with_suffix(suffix))}"
+            for crate in ("quorate", "tokio")
+            for suffix in (".rlib", ".rmeta")
+        ]
+        directories = {Path(file).parent for each in artifacts for file in each["filenames"]}
+        search = [f"-Ldependency={directory}\n" for directory in sorted(directories)]
 
+        (self.work / "search").write_text("".join(search))
         (self.work / f"{name}.rs").write_text(source)
-        crates = f"--extern quorate={quoted(sdk)} --extern tokio={quoted(tokio)}"
-        search = f"-L dependency={quoted(tokio.parent)}"
-        run(f"rustc {name}.rs --edition 2024 {crates} {search}", self.work)
+        run(f"rustc {name}.rs --edition 2024 {' '.join(crates)} @search", self.work)
         return self.work / name
 
 

@@ -203,7 +203,7 @@ async fn fast_member_gets_records_ahead_in_their_order() {
         "one_per_partition": true, "ahead": true,
     });
     let refused = socket.answer(join.clone()).await;
-    assert_eq!(refused["error"]["code"], "INVALID_REQUEST", "{refused}");
+    assert_eq!(refused["error"]["code"], "BAD_REQUEST", "{refused}");
 
     join["requeue_later"] = json!(true);
     assert_eq!(socket.answer(join).await["type"], "ack");
