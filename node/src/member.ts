@@ -349,17 +349,13 @@ export class Member {
   #startJobs(): void {
     if (this.#running.size < this.work.slots && this.#waiting.waitedMs >= AHEAD_MS) this.#requeueWaiting();
 
-    // Until its reply, the gateway sends jobs as if there had been no failure.
-    const isFailing = this.#failuresInRow >= FAILURES_AHEAD_MAX;
-    const mayStart = isFailing ? this.#unconfirmedAnswers === 0 : this.#unconfirmedAnswers < UNCONFIRMED_MAX;
-
-    while (mayStart && this.#running.size < this.work.slots) {
+    while (this.#running.size < this.work.slots && this.#unconfirmedAnswers < UNCONFIRMED_MAX) {
       const delivery = this.#waiting.takeOutside(this.#busyPartitions);
       if (!delivery) break;
       this.#run([delivery], this.work.starts.next());
     }
 
-    if (isFailing && mayStart) this.#requeueWaiting();
+    if (this.#failuresInRow >= FAILURES_AHEAD_MAX) this.#requeueWaiting();
     if (this.#waiting.length > 0) this.#waitTimer ??= setTimeout(this.#endLongWait, AHEAD_MS - this.#waiting.waitedMs);
   }
 

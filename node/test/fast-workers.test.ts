@@ -87,17 +87,18 @@ for (const parallel of [1, 4]) {
 
 test('outage costs an attempt of only a few of the jobs that were sent ahead', async () => {
   await fill('outage');
-  let [failures, outageEnd] = [0, -Infinity];
+  const failed = new Set<number>();
+  let outageEnd = -Infinity;
 
   await work('outage', (job) => {
-    if (valueOf(job) === TURNING_POINT && job.attempt === 1) outageEnd = performance.now() + 1_000;
+    if (valueOf(job) === TURNING_POINT && job.attempt === 1) outageEnd = performance.now() + 300;
     if (performance.now() > outageEnd) return;
-    failures++;
+    failed.add(valueOf(job));
     throw new Error('the database is down');
-  }, { settings: { order: 'none', retry_backoff_ms: 1 } }, () => isDrained('outage'));
+  }, { settings: { order: 'none' } }, () => isDrained('outage'));
 
-  // The circuit breaker opens after 16 failures, and then allows 50 trials a second.
-  assert(failures > 0 && failures < 100, `${failures} attempts have failed`);
+  // The circuit breaker opens after 16 jobs, and then allows 50 trials a second.
+  assert(failed.size > 0 && failed.size < 60, `${failed.size} jobs have failed`);
 });
 
 for (const order of ['partition', 'none'] as const) {
