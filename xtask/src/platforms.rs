@@ -26,7 +26,11 @@ pub(crate) fn check() -> Result {
         let arguments = format!("{target} check --locked --keep-going --color never {packages}");
         let mut command = task::command(task::root().join(".ci/cross"), &arguments);
         // These replace the build script of AWS-LC, which needs a C compiler for the target.
-        for setting in ["rustc-cfg=['universal']", "include='none'"] {
+        // The universal bindings declare the function for private seeds themselves.
+        for setting in [
+            "rustc-cfg=['universal','aws_lc_has_native_private_seed']",
+            "include='none'",
+        ] {
             command.args(["--config", &format!("target.{target}.{library}.{setting}")]);
         }
         let mut cargo = command.stderr(Stdio::piped()).spawn()?;
