@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quorate_net::{HandshakeVerifier, Purpose, RevocationLists};
+use quorate_net::{HandshakeVerifier, KEY_EXCHANGES, Purpose, RevocationLists, with_preferences};
 use quorate_pem::PemError;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
-use rustls::{CipherSuite, ClientConfig, NamedGroup, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use thiserror::Error;
 
 use crate::auth::{Certificate, IdentityRules, Principal, Role, TrustDomain};
@@ -138,20 +138,11 @@ impl Crypto {
 
     /// Another provider, with the same preferences among the suites and key exchanges it has.
     #[must_use]
-    pub fn of(mut provider: CryptoProvider) -> Self {
-        provider
-            .cipher_suites
-            .retain(|suite| suite.tls13().is_some());
-        provider
-            .cipher_suites
-            .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-        let preferred = [NamedGroup::X25519MLKEM768, NamedGroup::X25519];
+    pub fn of(provider: CryptoProvider) -> Self {
+        let mut provider = with_preferences(provider);
         provider
             .kx_groups
-            .retain(|group| preferred.contains(&group.name()));
-        provider
-            .kx_groups
-            .sort_by_key(|group| group.name() != NamedGroup::X25519MLKEM768);
+            .retain(|group| KEY_EXCHANGES.contains(&group.name()));
         Self(Arc::new(provider))
     }
 

@@ -29,6 +29,7 @@ pub mod platform;
 mod revocation_lists;
 mod routes;
 mod sources;
+mod tls_preferences;
 mod trace_context;
 pub mod tunnel;
 mod unreached;
@@ -48,6 +49,7 @@ pub use crate::path_mtu::{MTU_FLOOR, MTU_JUMBO, MTU_NETWORK, PathLimit, mtu_disc
 pub use crate::revocation_lists::{ListSet, RevocationLists};
 pub use crate::routes::{DialFailure, Lookup, NameDialer, Resolver, SourcePort, system_lookup};
 pub use crate::sources::{RecentSources, SourceKey};
+pub use crate::tls_preferences::{KEY_EXCHANGES, with_preferences};
 pub use crate::trace_context::TraceContext;
 pub use crate::unreached::{Cause, Unreached, any_source};
 

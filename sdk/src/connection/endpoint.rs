@@ -16,9 +16,10 @@ use quinn::{
 };
 use quorate_net::connecting::first_connection_id;
 use quorate_net::narrow_link::{DelayLimitFactory, SEND_WINDOW_BYTES};
-use quorate_net::{CappedSocket, Congestion, MTU_JUMBO, PathLimit, SourcePort, payload_bytes_max};
+use quorate_net::{
+    CappedSocket, Congestion, MTU_JUMBO, PathLimit, SourcePort, payload_bytes_max, with_preferences,
+};
 use quorate_protocol::ErrorCode;
-use rustls::CipherSuite;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::sign::SingleCertAndKey;
@@ -278,7 +279,7 @@ pub(super) fn tls_config(
     environment: &Environment,
     name: NameCheck,
 ) -> std::result::Result<rustls::ClientConfig, rustls::Error> {
-    let provider = preferred(CryptoProvider::clone(&environment.crypto));
+    let provider = offered(environment);
     let roots = Arc::new(identity.roots.clone());
     let webpki = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .build()
@@ -297,15 +298,8 @@ pub(super) fn tls_config(
     Ok(tls)
 }
 
-/// TLS 1.3 only, with AES-128-GCM first: the fastest suite on processors with AES instructions.
-fn preferred(mut provider: CryptoProvider) -> Arc<CryptoProvider> {
-    provider
-        .cipher_suites
-        .retain(|suite| suite.tls13().is_some());
-    provider
-        .cipher_suites
-        .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-    Arc::new(provider)
+fn offered(environment: &Environment) -> Arc<CryptoProvider> {
+    Arc::new(with_preferences(CryptoProvider::clone(&environment.crypto)))
 }
 
 fn transport(limit: PathLimit, congestion: Congestion, attempt: &DialAttempt) -> TransportConfig {
@@ -330,6 +324,8 @@ fn transport(limit: PathLimit, congestion: Congestion, attempt: &DialAttempt) ->
 
 #[cfg(test)]
 mod tests {
+    use rustls::{CipherSuite, NamedGroup};
+
     use super::*;
 
     #[tokio::test]
@@ -351,10 +347,27 @@ mod tests {
     }
 
     #[test]
+    fn first_key_exchange_of_each_kind_is_one_that_brokers_accept() {
+        let mut environment = Environment::default();
+        for _ in 0..environment.crypto.kx_groups.len() {
+            // Each version of each provider may have another order.
+            Arc::make_mut(&mut environment.crypto)
+                .kx_groups
+                .rotate_left(1);
+
+            let offered = offered(&environment);
+            let mut names = offered.kx_groups.iter().map(|group| group.name());
+
+            let first = names.clone().next().unwrap();
+            assert!(quorate_net::KEY_EXCHANGES.contains(&first), "{first:?}");
+            let classical = names.find(|name| !name.post_quantum_secure());
+            assert_eq!(classical, Some(NamedGroup::X25519));
+        }
+    }
+
+    #[test]
     fn client_offers_only_tls_1_3_and_prefers_aes_128() {
-        let suites = preferred(Environment::default().crypto.as_ref().clone())
-            .cipher_suites
-            .clone();
+        let suites = offered(&Environment::default()).cipher_suites.clone();
         assert!(suites.iter().all(|suite| suite.tls13().is_some()));
         let first = suites.first().map(|suite| suite.suite());
         assert_eq!(first, Some(CipherSuite::TLS13_AES_128_GCM_SHA256));
