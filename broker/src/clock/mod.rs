@@ -47,7 +47,7 @@ fn signed_difference(one: u64, other: u64) -> i64 {
 
 /// A source of time.
 ///
-/// Implementations must be fast: each wait for the bytes of a frame reads the clock.
+/// Implementations must be fast: a batch reads the clock many times.
 pub trait Clock: Debug + Send + Sync {
     /// Microseconds since the Unix epoch. May jump in both directions when the machine's clock is
     /// set.

@@ -7,9 +7,11 @@
 //! QUIC's stream windows are the only back-pressure. A broker without free memory stops reading the
 //! lane, and its peer can have sent at most one stream window (`raft.window_bytes`) more.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_net::wake_gate::until_cancelled;
 use quorate_protocol::{Envelope, Kind, LaneOpen, Message};
 use tokio_util::sync::CancellationToken;
 
@@ -53,8 +55,8 @@ pub(crate) async fn open(
             // The connection ends with this task, also after a panic.
             let _ends = token.clone().drop_guard();
             let queue = peer.lane(channel, lane);
-            let sending = send(number, queue, sender);
-            if let Some(Err(error)) = token.run_until_cancelled(sending).await {
+            let sending = pin!(send(number, queue, sender));
+            if let Some(Err(error)) = until_cancelled(&token, sending).await {
                 tracing::debug!(broker = %peer.id, lane = number, "lane ended: {error}");
             }
         });
@@ -86,6 +88,10 @@ fn next_frames(queue: &Queue<Queued>) -> Option<Vec<Bytes>> {
         };
         first || (is_of_channel && bytes <= ENVELOPE_BYTES)
     });
+    if taken.is_empty() {
+        return None;
+    }
+
     let mut messages = Vec::with_capacity(taken.len());
     let mut frames = Vec::new();
     for queued in taken {
@@ -98,7 +104,7 @@ fn next_frames(queue: &Queue<Queued>) -> Option<Vec<Bytes>> {
     let mut pieces =
         channel.map_or_else(Vec::new, |channel| Envelope { channel, messages }.encode());
     pieces.append(&mut frames);
-    (!pieces.is_empty()).then_some(pieces)
+    Some(pieces)
 }
 
 /// The broker heartbeat or reply in a frame; none if it is of another kind.

@@ -2,10 +2,12 @@
 //!
 //! A fault on the control stream or a lane ends that connection and no other.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::wake_gate::until_cancelled;
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, Kind, LaneOpen, Message, Op, PeerClock, PeerClockReply, Ping,
     Pong, Reply, Request, Text,
@@ -77,7 +79,7 @@ impl Streams {
         let faults = faults.clone();
         self.hub
             .start_task(Task::transient("stream from a peer"), async move {
-                if let Some(Err(fault)) = token.run_until_cancelled(stream).await {
+                if let Some(Err(fault)) = until_cancelled(&token, pin!(stream)).await {
                     // The first fault ends the connection, so later ones are dropped.
                     drop(faults.try_send(fault));
                 }

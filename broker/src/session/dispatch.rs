@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::wake_gate::gated;
 use quorate_protocol::{ErrorCode, Message, StreamOpen, StreamType};
 
 use crate::session::connection::{Session, SessionEnd, printable};
@@ -147,7 +148,7 @@ impl Session {
         tokio::select! {
             biased;
             served = self.serve_as(open, role, stream) => return served,
-            () = Box::pin(self.partition_closed(open)) => {}
+            () = gated(Box::pin(self.partition_closed(open))) => {}
         }
         stream.abort(ErrorCode::STALE_TOPOLOGY);
         Ok(())

@@ -27,6 +27,11 @@ impl FrameDeadline {
         self.opened = None;
     }
 
+    /// Whether there is a deadline, for a caller that would have to read the clock.
+    pub(crate) const fn applies(&self, partial: Option<PartialFrame>) -> bool {
+        self.opened.is_some() || partial.is_some()
+    }
+
     /// How long to wait for more bytes; `None`: without limit.
     ///
     /// The first frame must be complete `first_frame` after the stream was opened. A later frame

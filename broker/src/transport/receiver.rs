@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quinn::{ReadError, RecvStream};
 use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
+use quorate_net::wake_gate::WakeGate;
 use quorate_protocol::{ErrorCode, FrameError, FrameHeader, Kind, Limits};
 use thiserror::Error;
 
@@ -87,6 +88,8 @@ impl From<FrameAssemblyError> for ReceiveError {
 pub struct FrameReceiver {
     stream: RecvStream,
     assembler: FrameAssembler,
+    /// Its task polls the stream after each event of its own, such as a commit.
+    gate: WakeGate,
     deadline: FrameDeadline,
     connection: Arc<SharedConnection>,
     /// Whether the stream has delivered its last byte.
@@ -105,6 +108,7 @@ impl FrameReceiver {
         Self {
             stream,
             assembler: FrameAssembler::new(limits),
+            gate: WakeGate::default(),
             deadline: FrameDeadline::new(connection.clock.monotonic()),
             connection,
             finished: false,
@@ -211,25 +215,31 @@ impl FrameReceiver {
     }
 
     /// The pieces are on the stack, so that a stream that waits needs no memory for them.
-    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReceiveError>> {
-        let mut pieces: [Bytes; PIECES] = std::array::from_fn(|_| Bytes::new());
-        // quinn keeps the waker when this future is dropped.
-        let read = ready!(pin!(self.stream.read_chunks(&mut pieces)).poll(context));
-        match read.map_err(read_error)? {
-            Some(count) => {
-                for piece in pieces.into_iter().take(count) {
-                    self.assembler.push(piece);
+    fn poll_read(&mut self, context: &Context<'_>) -> Poll<Result<(), ReceiveError>> {
+        self.gate.poll(context, |context| {
+            let mut pieces = [const { Bytes::new() }; PIECES];
+            // quinn keeps the waker when this future is dropped.
+            let read = ready!(pin!(self.stream.read_chunks(&mut pieces)).poll(context));
+            match read.map_err(read_error)? {
+                Some(count) => {
+                    for piece in pieces.iter_mut().take(count) {
+                        self.assembler.push(std::mem::take(piece));
+                    }
                 }
+                None => self.finished = true,
             }
-            None => self.finished = true,
-        }
-        Poll::Ready(Ok(()))
+            Poll::Ready(Ok(()))
+        })
     }
 
     /// How long to wait for more bytes; `None`: without limit.
     fn timeout(&mut self) -> Option<Duration> {
-        let now = self.connection.clock.monotonic();
         let partial = self.assembler.partial();
+        if !self.deadline.applies(partial) {
+            return None;
+        }
+
+        let now = self.connection.clock.monotonic();
         self.deadline
             .remaining(now, partial, &self.connection.timings)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TimeSource, TokioRuntime};
+use quorate_net::wake_gate::until_cancelled;
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 use tokio::runtime::Handle;
@@ -44,7 +45,7 @@ impl Runtime for TrackedRuntime {
         // Each task waits on a token of its own: on a shared one, all connections would contend for
         // its lock.
         let cancel = self.cancel.child_token();
-        let work = cancel.run_until_cancelled_owned(future);
+        let work = async move { until_cancelled(&cancel, future).await };
 
         // The end of an endpoint is noticed where its connections are accepted.
         let task = Task::transient("QUIC").for_client(self.plane == Plane::Client);

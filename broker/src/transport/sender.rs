@@ -212,7 +212,8 @@ fn coalesce(pieces: &mut Vec<Bytes>) {
         return;
     }
     let mut joined = Vec::with_capacity(pieces.len());
-    let mut block = BytesMut::new();
+    let small_bytes = pieces.iter().filter(|piece| small(piece)).map(Bytes::len);
+    let mut block = BytesMut::with_capacity(small_bytes.sum::<usize>().min(BLOCK_BYTES));
     for piece in pieces.drain(..) {
         if !small(&piece) || block.len() + piece.len() > BLOCK_BYTES {
             push_block(&mut joined, &mut block);

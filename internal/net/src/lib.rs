@@ -2,7 +2,7 @@
 //!
 //! Network code shared by brokers, clients and gateways: the verification of certificate chains,
 //! UDP sends that the kernel accepts, how often packets are acknowledged, congestion control,
-//! addresses without their secrets, trace contexts, and the account of memory.
+//! addresses without their secrets, trace contexts, the account of memory, and cheap polls.
 //!
 //! It also has the rules of dialling. Sockets and the time are arguments; it opens a socket only to
 //! explain a silent address, or to read the MTU of a route.
@@ -34,6 +34,7 @@ mod trace_context;
 pub mod tunnel;
 mod unreached;
 pub mod waits;
+pub mod wake_gate;
 
 pub use crate::acknowledgements::{acknowledgements, client_acknowledgements};
 pub use crate::address::without_secrets;

@@ -7,12 +7,13 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quinn::{Connection, ReadError, RecvStream, SendStream, VarInt, WriteError};
 use quorate_net::narrow_link::{busy_time, write_reserved};
+use quorate_net::wake_gate::WakeGate;
 use quorate_protocol::{ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Limits, Message};
 use tokio::sync::Notify;
 
@@ -47,7 +48,12 @@ pub(crate) struct FrameReceiver {
     stream: RecvStream,
     address: Arc<str>,
     limits: Limits,
+    /// The task of a stream also wakes for other reasons, such as a new message to send.
+    gate: WakeGate,
     chunks: VecDeque<Bytes>,
+    /// A header that is arriving, and how many of its bytes have arrived.
+    header_bytes: [u8; FRAME_HEADER_LEN],
+    header_filled: usize,
     header: Option<FrameHeader>,
     body: BytesMut,
     silence: Option<SilenceTimer>,
@@ -67,7 +73,10 @@ impl FrameReceiver {
             stream,
             address,
             limits,
+            gate: WakeGate::default(),
             chunks: VecDeque::new(),
+            header_bytes: [0; FRAME_HEADER_LEN],
+            header_filled: 0,
             header: None,
             body: BytesMut::new(),
             silence: None,
@@ -119,7 +128,7 @@ impl FrameReceiver {
     }
 
     fn end(&self) -> Result<Option<Frame>> {
-        if self.header.is_none() && self.body.is_empty() {
+        if self.header.is_none() && self.header_filled == 0 {
             return Ok(None);
         }
         let message = "the stream ended inside a frame";
@@ -136,7 +145,8 @@ impl FrameReceiver {
             },
         };
         let has_new_bytes = !self.chunks.is_empty();
-        let is_whole = self.gather(header.body_len_usize());
+        let missing = header.body_len_usize() - self.body.len();
+        let is_whole = take_bytes(&mut self.chunks, missing, &mut self.body) == missing;
         let is_data = match header.kind {
             Kind::RECORDS | Kind::POSITION_PIECE => true,
             // A whole reply ends its call, or is a refusal.
@@ -161,55 +171,66 @@ impl FrameReceiver {
     }
 
     fn take_header(&mut self) -> Result<Option<FrameHeader>> {
-        if !self.gather(FRAME_HEADER_LEN) {
+        let (_, mut missing) = self.header_bytes.split_at_mut(self.header_filled);
+        self.header_filled += take_bytes(&mut self.chunks, missing.len(), &mut missing);
+        if self.header_filled < FRAME_HEADER_LEN {
             return Ok(None);
         }
-        let Some(bytes) = self.body.first_chunk::<FRAME_HEADER_LEN>() else {
-            return Ok(None);
-        };
-        let header = FrameHeader::parse(bytes, &self.limits)
+
+        let header = FrameHeader::parse(&self.header_bytes, &self.limits)
             .map_err(|error| Error::new(error.code(), error.to_string()).at(&self.address))?;
+        self.header_filled = 0;
         self.header = Some(header);
         self.body = BytesMut::with_capacity(header.body_len_usize().min(FIRST_BYTES_MAX));
         Ok(Some(header))
     }
 
-    /// Copies received bytes until there are `len`. Returns whether there are.
-    fn gather(&mut self, len: usize) -> bool {
-        while self.body.len() < len {
-            let Some(chunk) = self.chunks.front_mut() else {
-                return false;
-            };
-            let count = chunk.len().min(len - self.body.len());
-            self.body.extend_from_slice(chunk.split_at(count).0);
-            chunk.advance(count);
-            if chunk.is_empty() {
-                self.chunks.pop_front();
-            }
-        }
-        true
-    }
-
     /// Waits for more bytes. Returns false at the end of the stream.
     async fn fill(&mut self) -> Result<bool> {
-        let mut chunks = [const { Bytes::new() }; CHUNKS];
-        match self.stream.read_chunks(&mut chunks).await {
-            Ok(Some(count)) => {
-                self.chunks.extend(chunks.into_iter().take(count));
-                Ok(true)
-            }
-            Ok(None) => Ok(false),
+        match poll_fn(|context| self.poll_read(context)).await {
+            Ok(has_read) => Ok(has_read),
             Err(ReadError::Reset(code)) => Err(reset(&self.address, code)),
             Err(ReadError::ConnectionLost(reason)) => Err(connection_error(&self.address, &reason)),
             Err(error) => Err(Error::closed("stream").at(&self.address).at(error)),
         }
     }
 
+    /// The chunks are on the stack, so that a stream that waits needs no memory for them.
+    fn poll_read(&mut self, context: &Context<'_>) -> Poll<Result<bool, ReadError>> {
+        self.gate.poll(context, |context| {
+            let mut chunks = [const { Bytes::new() }; CHUNKS];
+            // quinn keeps the waker when this future is dropped.
+            let read = ready!(pin!(self.stream.read_chunks(&mut chunks)).poll(context))?;
+            let filled = chunks.iter_mut().take(read.unwrap_or(0));
+            self.chunks.extend(filled.map(std::mem::take));
+            Poll::Ready(Ok(read.is_some()))
+        })
+    }
+
     /// Asks the broker to stop sending.
     pub(crate) fn stop(&mut self) {
         // Fails only if the stream has ended already.
         let _ = self.stream.stop(VarInt::from_u32(0));
+        // quinn has dropped the waker.
+        self.gate.open();
     }
+}
+
+/// Moves up to `count` bytes from the front of the chunks, and returns how many there were.
+fn take_bytes(chunks: &mut VecDeque<Bytes>, count: usize, into: &mut impl BufMut) -> usize {
+    let mut taken = 0;
+    while taken < count
+        && let Some(chunk) = chunks.front_mut()
+    {
+        let part = chunk.len().min(count - taken);
+        into.put_slice(chunk.split_at(part).0);
+        chunk.advance(part);
+        taken += part;
+        if chunk.is_empty() {
+            chunks.pop_front();
+        }
+    }
+    taken
 }
 
 /// Measures for how long a connection saturates its link with bytes that the broker receives.

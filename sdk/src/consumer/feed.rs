@@ -22,10 +22,12 @@ mod stream_end;
 
 pub(super) use backlog::BacklogWatch;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::wake_gate::gated;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Audience, Body, BrokerId, Credit, CreditGrant, End as EndFrame, EndPosition, ErrorClass,
@@ -92,10 +94,12 @@ impl Feed {
     ) {
         let mut started = Some(started);
         let client = self.core.cancel.clone();
+        let cancelled = pin!(cancel.cancelled());
+        let client_closed = pin!(client.cancelled());
         let last = tokio::select! {
             last = self.follow(&mut started) => last,
-            () = cancel.cancelled() => return,
-            () = client.cancelled() => QueueItem::Failed(Error::closed("client")),
+            () = gated(cancelled) => return,
+            () = gated(client_closed) => QueueItem::Failed(Error::closed("client")),
         };
         if let (Some(started), QueueItem::Failed(error)) = (started, &last) {
             // The caller may have stopped waiting.
@@ -379,6 +383,7 @@ impl Feed {
         let time_reached = core.clock.wall_reaches(self.progress.until_us);
         let check = sleep(CHECK_INTERVAL);
         tokio::pin!(moved, time_reached, check);
+        let mut moved = gated(moved);
         let mut audience = queue.signals.audience.subscribe();
         // The broker assumes one subscriber until it is told otherwise.
         if *audience.borrow() != 1 {

@@ -2,10 +2,12 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::wake_gate::gated;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Acks, BrokerId, ErrorCode, Kind, Nack, PublishHeader, Term};
 use tokio::time::timeout;
@@ -35,16 +37,24 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
     } = stream;
     let core = &lane.context.core;
     lane.set_round_trip(rtt_min);
+    let has_acks = AtomicBool::new(false);
     let mut reading = AnswerReader {
         lane,
+        has_acks: &has_acks,
         receiver: &mut receiver,
         broker,
         confirmed: Term::ZERO,
     };
+    let moved = pin!(
+        core.topology
+            .other_leader(lane.partition_ref(), Some(broker))
+    );
     let ended = tokio::select! {
-        written = write(lane, &mut sender, broker) => written.map_err(Rejected::from),
+        // The writer follows the reader, so it sees `has_acks` without another poll of the task.
+        biased;
         ended = reading.run() => Err(ended),
-        leader = core.topology.other_leader(lane.partition_ref(), Some(broker)) => {
+        written = write(lane, &mut sender, broker, &has_acks) => written.map_err(Rejected::from),
+        leader = gated(moved) => {
             // A batch that the old leader still acknowledges need not be sent to the new one.
             let late_acks = timeout(LATE_ACKS_WAIT, reading.finish());
             let _ = late_acks.await;
@@ -58,10 +68,16 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
     ended
 }
 
-async fn write(lane: &Lane, sender: &mut FrameSender, broker: BrokerId) -> Result<()> {
+async fn write(
+    lane: &Lane,
+    sender: &mut FrameSender,
+    broker: BrokerId,
+    has_acks: &AtomicBool,
+) -> Result<()> {
     let core = &lane.context.core;
     let mut stall = StallDetector::of(broker, sender.busy_meter());
     loop {
+        has_acks.store(false, Ordering::Relaxed);
         let now = core.clock.monotonic();
         match lane.next_step(now) {
             NextStep::Publish(batch) => {
@@ -77,7 +93,14 @@ async fn write(lane: &Lane, sender: &mut FrameSender, broker: BrokerId) -> Resul
             }
             NextStep::Wait(until) => {
                 let late = stall.check(lane, now);
-                wait(lane, until.unwrap_or(Duration::MAX).min(late)).await;
+                let mut waiting = pin!(wait(lane, until.unwrap_or(Duration::MAX).min(late)));
+                let woken = poll_fn(|context| {
+                    if has_acks.load(Ordering::Relaxed) {
+                        return Poll::Ready(());
+                    }
+                    waiting.as_mut().poll(context)
+                });
+                woken.await;
             }
             NextStep::Done => {
                 sender.finish();
@@ -126,6 +149,8 @@ async fn wait(lane: &Lane, until: Duration) {
 /// Reads the answers on one stream.
 struct AnswerReader<'a> {
     lane: &'a Lane,
+    /// Tells the writer, which runs in the same task, that it may be able to send more.
+    has_acks: &'a AtomicBool,
     receiver: &'a mut FrameReceiver,
     broker: BrokerId,
     /// The latest term in which the broker is known to lead.
@@ -181,9 +206,7 @@ impl AnswerReader<'_> {
     fn take_acks(&mut self, acks: &Acks) -> Result<()> {
         let lane = self.lane;
         lane.window.lock().grant(acks.credit);
-        if acks.acks.is_empty() {
-            lane.wake.notify_one();
-        }
+        self.has_acks.store(true, Ordering::Relaxed);
         if let Some(ack) = acks.acks.last()
             && ack.term > self.confirmed
             && !ack.duplicate

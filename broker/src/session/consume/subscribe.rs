@@ -3,11 +3,13 @@
 //! A subscription has no queue. It waits for the high watermark to rise, and reads one page of
 //! stored bytes at a time. Without credit it holds no records.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_net::memory::MemoryPermit;
+use quorate_net::wake_gate::gated;
 use quorate_protocol::{
     Audience, Compaction, CreditGrant, End, ErrorCode, Flags, Gap, GapReason, Kind, MarkTimes,
     Message, Offset, Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept,
@@ -174,6 +176,10 @@ impl SubscribeStream<'_> {
     async fn run(mut self) -> Result<(), StreamError> {
         self.send_progress().await?;
         self.report_compaction().await?;
+
+        let session = Arc::clone(&self.session);
+        let ending = pin!(session.ending());
+        let mut ending = gated(ending);
         loop {
             let now = self.session.monotonic();
             let high_watermark = *self.high_watermark.borrow_and_update();
@@ -182,7 +188,7 @@ impl SubscribeStream<'_> {
                     if let Some(end) = self.send_page(from, bytes_max).await? {
                         return self.end(end).await;
                     }
-                    self.poll_event().await?
+                    self.poll_event(&mut ending).await?
                 }
                 NextStep::Skip { from, to } => {
                     self.handle_slow();
@@ -198,13 +204,13 @@ impl SubscribeStream<'_> {
                     let mark = self.send_time_mark(now).await?;
                     let next = report.into_iter().chain(mark).min();
                     let timeout = next.map(|time| time.saturating_sub(now));
-                    Some(self.wait_event(true, timeout).await?)
+                    Some(self.wait_event(true, timeout, &mut ending).await?)
                 }
                 NextStep::Stalled { until } => {
                     let report = self.report_skipped(now, false).await?;
                     let next = until.into_iter().chain(report).min();
                     let timeout = next.map(|time| time.saturating_sub(now));
-                    Some(self.wait_event(false, timeout).await?)
+                    Some(self.wait_event(false, timeout, &mut ending).await?)
                 }
             };
             // The client leaves a follower that is silent.
@@ -228,9 +234,9 @@ impl SubscribeStream<'_> {
         &mut self,
         caught_up: bool,
         timeout: Option<Duration>,
+        ending: impl Future<Output = ()>,
     ) -> Result<SubscribeEvent, StreamError> {
         let Self {
-            session,
             stream,
             high_watermark,
             serving,
@@ -239,7 +245,7 @@ impl SubscribeStream<'_> {
         let event = tokio::select! {
             biased;
             frame = stream.receiver.next() => SubscribeEvent::Frame(frame?),
-            () = session.ending() => SubscribeEvent::Ending,
+            () = ending => SubscribeEvent::Ending,
             Ok(()) = high_watermark.changed(), if caught_up => SubscribeEvent::NewRecords,
             Some(event) = serving.changed() => event,
             () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
@@ -252,17 +258,17 @@ impl SubscribeStream<'_> {
     /// Yields to other tasks between two pages, and returns an event that is ready. A subscriber
     /// that is far behind never waits otherwise, and a broker that has lost the leadership must
     /// stop serving it.
-    async fn poll_event(&mut self) -> Result<Option<SubscribeEvent>, StreamError> {
+    async fn poll_event(
+        &mut self,
+        ending: impl Future<Output = ()>,
+    ) -> Result<Option<SubscribeEvent>, StreamError> {
         let Self {
-            session,
-            stream,
-            serving,
-            ..
+            stream, serving, ..
         } = self;
         let event = tokio::select! {
             biased;
             frame = stream.receiver.next() => Some(SubscribeEvent::Frame(frame?)),
-            () = session.ending() => Some(SubscribeEvent::Ending),
+            () = ending => Some(SubscribeEvent::Ending),
             Some(event) = serving.changed() => Some(event),
             () = tokio::task::yield_now() => None,
         };

@@ -27,6 +27,7 @@ mod producer_state;
 mod waiting;
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ use futures_util::FutureExt;
 use quorate_net::clients::ListedConnection;
 use quorate_net::memory::Purpose;
 use quorate_net::waits::{WaitCause, WaitScope};
+use quorate_net::wake_gate::gated;
 use quorate_protocol::internal::{BATCHES_IN_FLIGHT_MAX, millis_u32};
 use quorate_protocol::{
     AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, Kind, Message, Nack, PUBLISH_HEADER_LEN,
@@ -151,12 +153,15 @@ enum ProduceEvent {
 
 impl ProduceStream<'_> {
     async fn run(mut self) -> Result<(), StreamError> {
+        let session = Arc::clone(&self.session);
+        let ending = pin!(session.ending());
+        let mut ending = gated(ending);
         loop {
             self.ask_for_turn().await?;
             if self.is_idle() && self.conclude().await? {
                 return self.stream.finish().await;
             }
-            match self.next_event().await? {
+            match self.next_event(&mut ending).await? {
                 ProduceEvent::Batch(BatchEvent::Settled) => self.send_acks().await?,
                 ProduceEvent::Batch(BatchEvent::Enqueued) | ProduceEvent::Turn(None) => {}
                 ProduceEvent::Intake(IntakeEvent::LargeFrameBegins) => {
@@ -172,13 +177,15 @@ impl ProduceStream<'_> {
     }
 
     /// Waits for the next event. Outcomes come before new batches.
-    async fn next_event(&mut self) -> Result<ProduceEvent, StreamError> {
+    async fn next_event(
+        &mut self,
+        ending: impl Future<Output = ()>,
+    ) -> Result<ProduceEvent, StreamError> {
         let can_read = matches!(self.phase, Phase::Open | Phase::Discarding);
         let batch_use = self.batch_use();
-        // `ending` stays ready, and would keep the timer from being polled.
+        // `ending` resolves once, and the phase is `Ending` from then on.
         let can_end = self.phase != Phase::Ending;
         let Self {
-            session,
             stream,
             producer_state,
             timer,
@@ -189,7 +196,7 @@ impl ProduceStream<'_> {
         let event = tokio::select! {
             biased;
             event = poll_fn(|context| producer_state.poll(context)) => ProduceEvent::Batch(event),
-            () = session.ending(), if can_end => ProduceEvent::Ending,
+            () = ending, if can_end => ProduceEvent::Ending,
             turn = waiting.turn() => ProduceEvent::Turn(turn),
             event = intake.next(&mut stream.receiver, batch_use), if can_read => {
                 ProduceEvent::Intake(event?)
