@@ -5,72 +5,87 @@
 //! completion belongs to one action.
 
 use std::fmt;
+use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 /// A queue with many producers and one consumer, which takes everything at once.
-pub(super) struct Inbox<T> {
-    queue: Mutex<Vec<T>>,
-    filled: Notify,
+pub(super) struct Inbox<T>(Mutex<InboxState<T>>);
+
+struct InboxState<T> {
+    queue: Vec<T>,
+    /// [`Inbox::wake`] was called since the consumer last stopped waiting.
+    is_woken: bool,
+    /// The consumer, while it waits.
+    consumer: Option<Waker>,
+}
+
+impl<T> InboxState<T> {
+    const fn has_news(&self) -> bool {
+        self.is_woken || !self.queue.is_empty()
+    }
 }
 
 impl<T> Inbox<T> {
-    pub(super) fn new() -> Self {
-        Self {
-            queue: Mutex::new(Vec::new()),
-            filled: Notify::new(),
-        }
+    pub(super) const fn new() -> Self {
+        Self(Mutex::new(InboxState {
+            queue: Vec::new(),
+            is_woken: false,
+            consumer: None,
+        }))
     }
 
     pub(super) fn put(&self, value: T) {
-        let first = {
-            let mut queue = self.queue.lock();
-            queue.push(value);
-            queue.len() == 1
-        };
-        if first {
-            self.filled.notify_one();
-        }
+        self.change(|state| state.queue.push(value));
     }
 
     pub(super) fn put_all(&self, values: impl Iterator<Item = T>) {
-        let filled = {
-            let mut queue = self.queue.lock();
-            let empty = queue.is_empty();
-            queue.extend(values);
-            empty && !queue.is_empty()
-        };
-        if filled {
-            self.filled.notify_one();
-        }
+        self.change(|state| state.queue.extend(values));
     }
 
     /// Wakes the consumer, even if the queue is empty.
     pub(super) fn wake(&self) {
-        self.filled.notify_one();
+        self.change(|state| state.is_woken = true);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut InboxState<T>)) {
+        let mut state = self.0.lock();
+        change(&mut state);
+        let has_news = state.has_news();
+        let consumer = state.consumer.take_if(|_| has_news);
+        // Waking another thread is a system call, during which that thread would find the lock.
+        drop(state);
+        if let Some(consumer) = consumer {
+            consumer.wake();
+        }
     }
 
     /// Moves the whole queue to the end of `into`.
     pub(super) fn take(&self, into: &mut Vec<T>) {
-        let mut queue = self.queue.lock();
+        let queue = &mut self.0.lock().queue;
         if into.is_empty() {
-            std::mem::swap(&mut *queue, into);
+            std::mem::swap(queue, into);
         } else {
-            into.append(&mut queue);
+            into.append(queue);
         }
     }
 
-    /// Waits until the queue may have values, or until [`wake`](Self::wake). Cancel safe.
-    pub(super) async fn filled(&self) {
-        self.filled.notified().await;
+    /// Ready if the queue has values, and once after [`wake`](Self::wake).
+    pub(super) fn poll_filled(&self, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.0.lock();
+        if state.has_news() {
+            state.is_woken = false;
+            return Poll::Ready(());
+        }
+        state.consumer = Some(context.waker().clone());
+        Poll::Pending
     }
 }
 
 impl<T> fmt::Debug for Inbox<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inbox")
-            .field("waiting", &self.queue.lock().len())
+            .field("waiting", &self.0.lock().queue.len())
             .finish()
     }
 }

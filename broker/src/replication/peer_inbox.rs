@@ -103,9 +103,11 @@ impl<M: StateMachine> PeerInbox<M> {
 
     /// The replicas to which messages may have been lost since the last call.
     pub(super) fn take_lost(&self) -> Vec<(GroupId, ReplicaId)> {
-        let brokers = std::mem::take(&mut *self.lost.lock());
-        let replicas = brokers.into_iter().map(|broker| self.routes.on(broker));
-        replicas.flatten().collect()
+        let mut replicas = Vec::new();
+        while let Some(broker) = { self.lost.lock().pop_first() } {
+            replicas.extend(self.routes.on(broker));
+        }
+        replicas
     }
 }
 

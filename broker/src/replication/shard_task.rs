@@ -5,9 +5,12 @@
 //! bounded number of turns, however much work is left.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_net::wake_gate::{WakeGate, until_cancelled};
 use quorate_protocol::{GroupId, HybridTime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Interval;
@@ -82,24 +85,30 @@ impl<M: StateMachine> ShardTask<M> {
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
+        until_cancelled(&stop, pin!(self.serve())).await;
+    }
+
+    async fn serve(&mut self) {
+        let mut tick_gate = WakeGate::default();
         loop {
             let ticking = self.parts.shard.needs_ticks() || self.parts.io.needs_ticks();
             let busy = self.is_busy();
+            let ShardTaskParts { ticker, inbox, .. } = &mut self.parts;
+            let tick = poll_fn(|context| tick_gate.poll(context, |own| ticker.poll_tick(own)));
             tokio::select! {
                 biased;
                 // Ticks come first, so that a full inbox does not delay heartbeats.
-                _ = self.parts.ticker.tick(), if ticking => self.tick(),
+                _ = tick, if ticking => self.tick(),
                 () = tokio::task::yield_now(), if busy => {}
-                () = self.parts.inbox.filled(), if !busy => {}
-                () = stop.cancelled() => return,
+                () = poll_fn(|context| inbox.poll_filled(context)), if !busy => {}
             }
             self.gather().await;
             self.turns();
         }
     }
 
-    /// Lets the other tasks run while they keep adding proposals, so that one append and one flush
-    /// cover more of them. A shard that gets few at a time does not wait.
+    /// Takes the inputs. Lets the other tasks run while they keep adding proposals, so that one
+    /// append and one flush cover more of them. A shard that gets few at a time does not wait.
     async fn gather(&mut self) {
         for _ in 0..GATHER_ROUNDS_MAX {
             let before = self.inputs.len();
@@ -112,6 +121,7 @@ impl<M: StateMachine> ShardTask<M> {
             }
             tokio::task::yield_now().await;
         }
+        self.take_inputs();
     }
 
     /// Whether there is work that needs no further input.
@@ -139,7 +149,6 @@ impl<M: StateMachine> ShardTask<M> {
 
     /// Does up to `TURNS_MAX` turns, then sends all messages.
     fn turns(&mut self) {
-        self.take_inputs();
         for _ in 0..TURNS_MAX {
             self.turn();
             self.take_inputs();

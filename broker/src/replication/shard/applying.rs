@@ -1,5 +1,7 @@
 //! Tracks how far a replica has applied its log.
 
+use std::collections::VecDeque;
+
 use quorate_protocol::LogIndex;
 
 use crate::replication::log_end::LogEnd;
@@ -14,7 +16,7 @@ pub(super) struct Applying<R> {
     /// The first index of the entries that are being read from disk for applying.
     fetching: Option<LogIndex>,
     /// Replies of applied entries, sent after the progress is published.
-    replies: Vec<(Responder<R>, R)>,
+    replies: VecDeque<(Responder<R>, R)>,
 }
 
 impl<R> Applying<R> {
@@ -23,7 +25,7 @@ impl<R> Applying<R> {
             applied,
             until: applied.index,
             fetching: None,
-            replies: Vec::new(),
+            replies: VecDeque::new(),
         }
     }
 
@@ -74,11 +76,11 @@ impl<R> Applying<R> {
     }
 
     pub(super) fn reply_later(&mut self, responder: Responder<R>, reply: R) {
-        self.replies.push((responder, reply));
+        self.replies.push_back((responder, reply));
     }
 
     pub(super) fn send_replies(&mut self) {
-        for (responder, reply) in self.replies.drain(..) {
+        while let Some((responder, reply)) = self.replies.pop_front() {
             responder.settle(Ok(reply));
         }
     }

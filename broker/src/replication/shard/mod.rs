@@ -247,7 +247,8 @@ impl<M: StateMachine> Shard<M> {
             self.tick(out);
         }
         let backlogged = self.backlogged;
-        for group in std::mem::take(&mut self.dirty) {
+        let mut unfinished = Vec::new();
+        while let Some(group) = self.dirty.pop_first() {
             self.call_paced(group, out, |replica, pacing, out| {
                 let first = out.len();
                 replica.turn(now, backlogged, out)?;
@@ -263,7 +264,7 @@ impl<M: StateMachine> Shard<M> {
             }
             // A turn appends at most one message of proposals, so that the groups take turns.
             if replica.can_propose() && !backlogged {
-                self.dirty.insert(group);
+                unfinished.push(group);
             }
             if replica.needs_ticks() {
                 self.ticking.insert(group);
@@ -271,6 +272,7 @@ impl<M: StateMachine> Shard<M> {
                 self.ticking.remove(&group);
             }
         }
+        self.dirty.extend(unfinished);
         // After the turns, no message in an engine refers to an entry that may be dropped.
         if tick || self.memory.needs_measuring() {
             self.follow_account();

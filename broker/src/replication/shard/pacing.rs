@@ -60,7 +60,7 @@ impl Destination {
             let start = QueuePlace { urgency, number: 0 };
             self.queue.range(start..).next().map(|(place, _)| *place)
         };
-        let first = first_from(Urgency::Small(0))?;
+        let (&first, _) = self.queue.first_key_value()?;
         if matches!(first.urgency, Urgency::Small(_)) && self.window.admits_small() {
             return Some(first);
         }
@@ -387,10 +387,12 @@ impl<M: StateMachine> Replica<M> {
         pacing: &mut Pacing,
         follower: &mut PacedFollower,
     ) -> Option<PeerMessage> {
+        if !std::mem::take(&mut follower.has_replied) {
+            return None;
+        }
         let progress = self.progress_of(follower);
         let now = pacing.now;
-        let is_due = std::mem::take(&mut follower.has_replied)
-            && now - follower.quiet_since >= ANSWER_TICKS
+        let is_due = now - follower.quiet_since >= ANSWER_TICKS
             && progress.state != ProgressState::Snapshot
             && progress.matched < self.last_index().get();
         if !is_due {

@@ -18,7 +18,9 @@ impl<M: StateMachine> Replica<M> {
         let raft = &self.raw.raft;
         let leader = (raft.leader_id != 0).then(|| ReplicaId::new(raft.leader_id));
         let role = self.role();
-        let ready = role == RaftRole::Leader && raft.apply_to_current_term();
+        // A leader stays ready for its term, which saves a search of the log.
+        let was_ready = self.leadership.announced().ready && self.leads_as_announced();
+        let ready = role == RaftRole::Leader && (was_ready || raft.apply_to_current_term());
         let now = AnnouncedRole {
             role,
             term: self.term(),

@@ -23,10 +23,15 @@ impl Reads {
         self.waiting.push(reader);
     }
 
+    /// Whether there are readers that no request covers.
+    pub(super) const fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// The number of the next request to the engine, which covers all waiting readers; none if
     /// there are no such readers.
     pub(super) fn request(&mut self) -> Option<u64> {
-        if self.waiting.is_empty() {
+        if !self.has_waiting() {
             return None;
         }
         self.requests += 1;

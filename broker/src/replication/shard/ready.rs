@@ -62,13 +62,17 @@ impl<M: StateMachine> Replica<M> {
         // Role changes come first, so that a replica that has lost its leadership proposes nothing.
         self.drain_ready(now, out)?;
         // An append needs the end of the log from the store, so the engine is drained before each.
-        self.leave_joint(now)?;
-        self.drain_ready(now, out)?;
-        if !backlogged {
-            self.propose(now)?;
+        if self.leave_joint(now)? {
+            self.drain_ready(now, out)?;
         }
-        self.request_reads();
-        self.drain_ready(now, out)?;
+        // Most turns only take an answer or the end of a flush.
+        if !self.waiting.is_empty() || self.reads.has_waiting() {
+            if !backlogged {
+                self.propose(now)?;
+            }
+            self.request_reads();
+            self.drain_ready(now, out)?;
+        }
         // The engine believes that these messages were sent. This makes it probe the peer again.
         for peer in self.peers.take_unsent() {
             self.raw.report_unreachable(peer.get());
@@ -92,7 +96,10 @@ impl<M: StateMachine> Replica<M> {
             self.announce_role();
         }
         // The store has every entry that the engine holds now; the engine has dropped the rest.
-        self.staged.clear();
+        // An empty map keeps its node for the next entry, unless it is cleared.
+        if !self.staged.is_empty() {
+            self.staged.clear();
+        }
         self.raw.mut_store().drop_used_pages();
         self.publish();
         Ok(())

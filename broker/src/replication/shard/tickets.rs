@@ -68,17 +68,12 @@ impl<R> Tickets<R> {
 
     /// Everything up to `commit` is committed.
     pub(super) fn settle_committed(&mut self, commit: LogIndex) {
-        while self
-            .at_commit
-            .front()
-            .is_some_and(|ticket| ticket.0 <= commit)
+        while let Some((_, reply, responder)) =
+            self.at_commit.pop_front_if(|ticket| ticket.0 <= commit)
         {
-            if let Some((_, reply, responder)) = self.at_commit.pop_front() {
-                responder.settle(Ok(reply));
-            }
+            responder.settle(Ok(reply));
         }
-        let open = self.early.partition_point(|held| held.0 <= commit);
-        drop(self.early.drain(..open));
+        while self.early.pop_front_if(|held| held.0 <= commit).is_some() {}
     }
 
     /// Takes the ticket that waits for entry `index` to be applied.
