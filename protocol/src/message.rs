@@ -11,6 +11,9 @@ use crate::error_code::ErrorCode;
 use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
 use crate::kind::Kind;
 
+/// Most frames with an ack or a position fit, so their buffer does not grow field by field.
+const USUAL_FRAME_BYTES: usize = 64;
+
 /// A message: the body of one frame.
 pub trait Message: Sized {
     /// The frame kind.
@@ -72,7 +75,8 @@ pub trait Message: Sized {
     /// Encodes the whole frame. A receiver that does not know the kind skips the frame unless it is
     /// critical.
     fn to_frame_with(&self, flags: Flags) -> Bytes {
-        let mut frame = vec![0; FRAME_HEADER_LEN];
+        let mut frame = Vec::with_capacity(USUAL_FRAME_BYTES);
+        frame.resize(FRAME_HEADER_LEN, 0);
         self.encode_body(&mut frame);
         let body_len = u32::try_from(frame.len() - FRAME_HEADER_LEN).unwrap_or(u32::MAX);
         let header = FrameHeader {

@@ -251,13 +251,14 @@ impl PeerMessage {
 
     fn encode(&self, out: &mut Pieces) {
         out.copied.put_u32_le(self.group.get());
-        out.copied.put_u8(self.body.number());
-        out.copied.put_u8(self.body.flags());
-        out.copied.put_u16_le(0);
-        out.copied.put_u64_le(self.tag.get());
-        out.copied.put_u64_le(self.from.get());
-        out.copied.put_u64_le(self.to.get());
-        out.copied.put_u64_le(self.term.get());
+        let kind = [self.body.number(), self.body.flags(), 0, 0];
+        out.copied.put_slice(&kind);
+        out.numbers([
+            self.tag.get(),
+            self.from.get(),
+            self.to.get(),
+            self.term.get(),
+        ]);
         self.body.encode(out);
     }
 
@@ -447,9 +448,8 @@ impl Pieces {
     }
 
     fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {
-        for number in numbers {
-            self.copied.put_u64_le(number);
-        }
+        let bytes = numbers.map(u64::to_le_bytes);
+        self.copied.put_slice(bytes.as_flattened());
     }
 
     fn entries(&mut self, entries: &[PeerEntry]) {

@@ -52,7 +52,8 @@ impl LogWriter {
             let state: &SegmentMap = &self.shared.state.read();
             (state.first_index(), state.active.end)
         };
-        let mut positions = vec![LogPosition::from(end)];
+        let mut positions = Vec::with_capacity(1 + entries.len());
+        positions.push(LogPosition::from(end));
         for entry in entries {
             let refuse = |why| CheckError::Invalid {
                 index: entry.index,

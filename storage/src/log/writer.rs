@@ -311,11 +311,11 @@ impl LogWriter {
             return Err(Fault::fatal(&self.active_file.path, io::Error::other(why)));
         }
         let pieces = stage(&mut self.scratch, entries, &frames);
-        let mut slices: Vec<IoSlice<'_>> = pieces
+        let mut slices = Vec::with_capacity(pieces.len() + 1);
+        let bytes = pieces
             .iter()
-            .map(|piece| piece.bytes(&self.scratch, entries))
-            .map(IoSlice::new)
-            .collect();
+            .map(|piece| piece.bytes(&self.scratch, entries));
+        slices.extend(bytes.map(IoSlice::new));
         let frame_slices = slices.len();
         // In a reused file, the kernel would read a page from the disk before it changes a part.
         let rest = in_memory(self.active_file.rest_of_page(end.position));

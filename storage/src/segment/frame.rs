@@ -33,6 +33,8 @@ use crate::layout::{Crc, FieldReader, FieldWriter, crc32c, field_u32};
 
 /// Length of the frame header; the batch follows it.
 pub(crate) const FRAME_LEN: usize = 24;
+/// The bytes that a chain value covers.
+const CHAINED_LEN: usize = 28;
 /// Positions in a batch: its length without the first 40 bytes, and the checksum of its body.
 const BATCH_LEN_AT: usize = 28;
 const BODY_CRC_AT: usize = 40;
@@ -62,7 +64,8 @@ pub(crate) struct Frame {
 
 impl Frame {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        self.fields_before_chain().u32(self.chain).crc().done()
+        let fields = self.with_fields(FieldWriter::new(FRAME_LEN));
+        fields.u32(self.chain).crc().done()
     }
 
     /// Decodes and checks the header, but not the chain value.
@@ -94,9 +97,10 @@ impl Frame {
         frame_len(self.batch_len)
     }
 
-    fn fields_before_chain(&self) -> FieldWriter {
+    /// Appends the fields before the chain value.
+    fn with_fields(&self, writer: FieldWriter) -> FieldWriter {
         let len = field_u32(self.batch_len);
-        FieldWriter::new(FRAME_LEN)
+        writer
             .u64(self.index.get())
             .u32(len)
             .bytes(&[self.kind.to_byte(), 0, 0, 0])
@@ -104,23 +108,10 @@ impl Frame {
 
     /// The chain value of this frame if it follows one with the chain value `previous`.
     pub(crate) fn chain_after(&self, previous: u32, header_crc: u32, body_crc: u32) -> u32 {
-        next_chain(
-            previous,
-            &self.fields_before_chain().done(),
-            header_crc,
-            body_crc,
-        )
+        let covered = FieldWriter::new(CHAINED_LEN).u32(previous);
+        let covered = self.with_fields(covered).u32(header_crc).u32(body_crc);
+        crc32c(&covered.done())
     }
-}
-
-/// The chain value after one more frame.
-pub(crate) fn next_chain(previous: u32, fields: &[u8], header_crc: u32, body_crc: u32) -> u32 {
-    let mut chain = Crc::new();
-    chain.update(&previous.to_le_bytes());
-    chain.update(fields);
-    chain.update(&header_crc.to_le_bytes());
-    chain.update(&body_crc.to_le_bytes());
-    chain.value()
 }
 
 /// The fields of a batch that the log uses, read from the batch header.
