@@ -55,6 +55,11 @@ impl<'a> Reader<'a> {
         self.0.is_empty()
     }
 
+    /// The bytes that are not read yet.
+    pub(crate) const fn rest(&self) -> &'a [u8] {
+        self.0.rest()
+    }
+
     pub(crate) fn u8(&mut self) -> Result<u8, CodecError> {
         self.0.u8().ok_or(CodecError::Truncated)
     }

@@ -8,6 +8,14 @@ use crate::varint::{put_varint, take_varint};
 #[derive(Debug, Default)]
 pub struct FieldWriter(Vec<u8>);
 
+/// Appends to bytes that were written before.
+impl From<Vec<u8>> for FieldWriter {
+    #[inline]
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(bytes)
+    }
+}
+
 impl FieldWriter {
     /// A writer with space for this many bytes.
     #[inline]
@@ -164,6 +172,12 @@ impl<'a> FieldReader<'a> {
     #[inline]
     pub const fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// The bytes that are left.
+    #[inline]
+    pub const fn rest(&self) -> &'a [u8] {
+        self.0
     }
 
     /// Whether all bytes are read.

@@ -13,6 +13,7 @@ mod position;
 mod producer_state;
 mod producer_table;
 mod producers;
+mod receipts;
 mod spools;
 mod window;
 mod window_sizes;

@@ -11,11 +11,12 @@ use quorate_protocol::{ProducerEpoch, ProducerId, Sequence};
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::dedup::position::{unzigzag, zigzag};
 use crate::partition::dedup::producer_state::ProducerState;
+use crate::partition::dedup::receipts::Receipts;
 
 /// Limits the bytes that a removal moves, and the entries that a search skips.
 const CHUNK_PRODUCERS: usize = 64;
 /// Enough for most entries with all their receipts.
-const ENTRY_BYTES: usize = 256;
+const ENTRY_BYTES: usize = 320;
 const ENTRY_INVARIANT: &str = "a chunk has a valid entry for each of its tags";
 
 /// Producers in the order in which they were added.
@@ -153,7 +154,7 @@ impl ProducerChunk {
         entry.varint(producer.epoch.get().into());
         entry.varint(producer.next.get());
         if !producer.receipts.is_empty() {
-            producer.encode_receipts(&mut entry);
+            producer.receipts.pack(&mut entry);
             self.receipts_since = self.receipts_since.min(producer.last_second);
         }
 
@@ -195,7 +196,7 @@ impl ProducerChunk {
             last_second: unzigzag(self.base_second, entry.varint()?),
             epoch: ProducerEpoch::new(entry.varint_u32()?),
             next: Sequence::new(entry.varint()?),
-            receipts: VecDeque::new(),
+            receipts: Receipts::NONE,
         })
     }
 
@@ -203,7 +204,7 @@ impl ProducerChunk {
         let mut entry = Reader::new(entry);
         let mut producer = self.read_sequence(&mut entry).expect(ENTRY_INVARIANT);
         if !entry.is_empty() {
-            producer.decode_receipts(&mut entry).expect(ENTRY_INVARIANT);
+            producer.receipts = Receipts::unpack(entry).expect(ENTRY_INVARIANT);
         }
         producer
     }
@@ -236,7 +237,7 @@ impl ProducerChunk {
 
         for mut producer in producers {
             if producer.last_second < second {
-                producer.receipts.clear();
+                producer.receipts = Receipts::NONE;
             }
             self.push(&producer);
         }
@@ -292,7 +293,7 @@ mod tests {
                 if second % 50 == 0 {
                     packed.drop_receipts_before(second);
                     let old = list.iter_mut().filter(|known| known.last_second < second);
-                    old.for_each(|known| known.receipts.clear());
+                    old.for_each(|known| known.receipts = Receipts::NONE);
                 } else {
                     packed.push(&next);
                     list.push(next);

@@ -1,28 +1,19 @@
 //! What a partition remembers of one producer: its next sequence number, and the receipts of its
 //! last batches.
 
-use std::collections::VecDeque;
-
 use quorate_protocol::internal::BATCHES_IN_FLIGHT_MAX;
 use quorate_protocol::{HybridTime, ProducerEpoch, ProducerId, Sequence};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::dedup::fingerprint::BatchFingerprint;
 use crate::partition::dedup::position::BatchPosition;
+use crate::partition::dedup::receipts::{BatchReceipt, Receipts};
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// A log time in seconds. It is rounded up, so that nothing expires early.
 pub(super) const fn log_second(time: HybridTime) -> u64 {
     time.micros().div_ceil(MICROS_PER_SECOND)
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RememberedBatch {
-    pub(super) base_sequence: Sequence,
-    pub(super) count: u32,
-    pub(super) body_crc: u32,
-    pub(super) position: BatchPosition,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +24,7 @@ pub(super) struct ProducerState {
     /// The [`log_second`] of its last batch.
     pub(super) last_second: u64,
     /// They have no gaps, and end at `next`. Empty once they have expired.
-    pub(super) receipts: VecDeque<RememberedBatch>,
+    pub(super) receipts: Receipts,
 }
 
 impl ProducerState {
@@ -44,12 +35,12 @@ impl ProducerState {
             epoch: ProducerEpoch::new(0),
             next: Sequence::ZERO,
             last_second: 0,
-            receipts: VecDeque::new(),
+            receipts: Receipts::NONE,
         }
     }
 
-    pub(super) fn memory(&self) -> usize {
-        size_of::<Self>() + self.receipts.capacity() * size_of::<RememberedBatch>()
+    pub(super) const fn memory(&self) -> usize {
+        size_of::<Self>() + self.receipts.heap_bytes()
     }
 
     pub(super) fn add(
@@ -59,15 +50,11 @@ impl ProducerState {
         time: HybridTime,
     ) {
         if self.epoch != batch.epoch || self.next != batch.base_sequence {
-            self.receipts.clear();
-        }
-        if self.receipts.len() == BATCHES_IN_FLIGHT_MAX {
-            self.receipts.pop_front();
+            self.receipts = Receipts::NONE;
         }
 
         if !batch.is_takeover() {
-            self.receipts.push_back(RememberedBatch {
-                base_sequence: batch.base_sequence,
+            self.receipts.push(BatchReceipt {
                 count: batch.count,
                 body_crc: batch.body_crc,
                 position,
@@ -100,42 +87,43 @@ impl ProducerState {
         Ok((producer, rank))
     }
 
-    pub(super) fn encode_receipts(&self, writer: &mut Writer) {
+    /// The remembered batches with their first sequence numbers, oldest first.
+    pub(super) fn batches(&self) -> impl Iterator<Item = (Sequence, BatchReceipt)> {
+        let mut next = self.next.get().wrapping_sub(self.remembered_records());
+        self.receipts.iter().map(move |receipt| {
+            let base = Sequence::new(next);
+            next = next.wrapping_add(u64::from(receipt.count));
+            (base, receipt)
+        })
+    }
+
+    fn remembered_records(&self) -> u64 {
+        let counts = self.receipts.iter().map(|receipt| u64::from(receipt.count));
+        counts.sum()
+    }
+
+    fn encode_receipts(&self, writer: &mut Writer) {
         writer.count(self.receipts.len());
-        let mut last = BatchPosition::ZERO;
-        for batch in &self.receipts {
-            writer.varint(u64::from(batch.count));
-            writer.u32(batch.body_crc);
-            batch.position.encode(writer, &last);
-            last = batch.position;
+        let mut before = BatchPosition::ZERO;
+        for receipt in self.receipts.iter() {
+            receipt.encode(writer, &before);
+            before = receipt.position;
         }
     }
 
     /// The sequence numbers are not stored. They follow from `next`, which must be set.
-    pub(super) fn decode_receipts(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
-        let batches = reader.count("batches of a producer", BATCHES_IN_FLIGHT_MAX)?;
-        self.receipts = VecDeque::with_capacity(batches);
-        let mut position = BatchPosition::ZERO;
-        for _ in 0..batches {
-            let count = reader.varint_u32()?;
-            let body_crc = reader.u32()?;
-            position = BatchPosition::decode(reader, &position)?;
-            self.receipts.push_back(RememberedBatch {
-                base_sequence: Sequence::ZERO,
-                count,
-                body_crc,
-                position,
-            });
+    fn decode_receipts(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        let mut before = BatchPosition::ZERO;
+        for _ in 0..reader.count("batches of a producer", BATCHES_IN_FLIGHT_MAX)? {
+            let receipt = BatchReceipt::decode(reader, &before)?;
+            before = receipt.position;
+            self.receipts.push(receipt);
         }
 
-        let mut end = self.next.get();
-        for batch in self.receipts.iter_mut().rev() {
-            end = end
-                .checked_sub(u64::from(batch.count))
-                .ok_or(CodecError::Invalid(
-                    "a producer has more records than sequence numbers",
-                ))?;
-            batch.base_sequence = Sequence::new(end);
+        if self.remembered_records() > self.next.get() {
+            return Err(CodecError::Invalid(
+                "a producer has more records than sequence numbers",
+            ));
         }
         Ok(())
     }

@@ -215,9 +215,9 @@ fn resent(
     let applied = applied.filter(|producer| producer.epoch == fingerprint.epoch);
 
     let mut oldest = None;
-    for batch in applied.into_iter().flat_map(|producer| &producer.receipts) {
-        oldest = oldest.or(Some(batch.base_sequence));
-        if batch.base_sequence == fingerprint.base_sequence {
+    for (base_sequence, batch) in applied.into_iter().flat_map(ProducerState::batches) {
+        oldest = oldest.or(Some(base_sequence));
+        if base_sequence == fingerprint.base_sequence {
             let same = batch.count == fingerprint.count && batch.body_crc == fingerprint.body_crc;
             return if same {
                 SequenceVerdict::Duplicate(batch.position)
