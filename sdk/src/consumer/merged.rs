@@ -288,7 +288,10 @@ impl MergedPartitions {
         }
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len().max(1);
-            if let NextRecord::Ready(item) = self.readers.get_mut(self.turn)?.take() {
+            let reader = self.readers.get_mut(self.turn)?;
+            if reader.has_input()
+                && let NextRecord::Ready(item) = reader.take()
+            {
                 return Some(*item);
             }
         }
@@ -325,11 +328,12 @@ impl MergedPartitions {
     /// What to return after nothing was ready: notes whether every committed record was returned,
     /// and wakes the task when a record has waited long enough for the other partitions.
     pub(super) fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
-        if self.readers.iter().all(|reader| reader.lag() == Some(0)) {
-            self.signals
-                .caught_up
-                .send_if_modified(|caught_up| !std::mem::replace(caught_up, true));
-        }
+        let is_behind = |reader: &PartitionReader| reader.lag() != Some(0);
+        self.signals.caught_up.send_if_modified(|caught_up| {
+            let catches_up = !*caught_up && !self.readers.iter().any(is_behind);
+            *caught_up |= catches_up;
+            catches_up
+        });
         self.slice.end();
         self.order_timer = None;
         if !self.is_ordered() {

@@ -84,6 +84,12 @@ impl PartitionReader {
         self.reader.as_mut()
     }
 
+    /// Whether [`Self::take`] may return a record or an error, or reach the end.
+    #[inline]
+    pub(super) fn has_input(&self) -> bool {
+        self.reader.is_some() || self.queue.has_items()
+    }
+
     /// The next record or error, also from the next batch.
     pub(super) fn take(&mut self) -> NextRecord {
         loop {

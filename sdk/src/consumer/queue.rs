@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -85,6 +86,8 @@ pub(super) struct PartitionQueue {
     /// Why the last stream to the leader failed or could not be opened. None while one is open.
     pub(super) last_failure: Mutex<Option<Error>>,
     inner: Mutex<QueueState>,
+    /// Changes under that lock. A subscription passes over its quiet partitions without the lock.
+    has_items: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +112,7 @@ impl PartitionQueue {
             share: prefetch.share(),
             last_failure: Mutex::default(),
             inner: Mutex::default(),
+            has_items: AtomicBool::new(false),
         }
     }
 
@@ -118,26 +122,35 @@ impl PartitionQueue {
             QueueItem::Failed(_) | QueueItem::Done => self.share.close(),
             QueueItem::Skipped(_) | QueueItem::Missing(_) => {}
         }
-        self.inner.lock().items.push_back(item);
+        self.change_items(|items| items.push_back(item));
         self.signals.wake();
     }
 
     /// Moves the position to `next`, after the records that are queued already.
     pub(super) fn skip_to(&self, next: Offset) {
-        {
-            let mut inner = self.inner.lock();
-            // An application that reads slowly leaves one item here, however much is skipped.
-            if let Some(QueueItem::Skipped(last)) = inner.items.back_mut() {
-                *last = next;
-            } else {
-                inner.items.push_back(QueueItem::Skipped(next));
-            }
-        }
+        // An application that reads slowly leaves one item here, however much is skipped.
+        self.change_items(|items| match items.back_mut() {
+            Some(QueueItem::Skipped(last)) => *last = next,
+            _ => items.push_back(QueueItem::Skipped(next)),
+        });
         self.signals.wake();
     }
 
     pub(super) fn pop(&self) -> Option<QueueItem> {
-        self.inner.lock().items.pop_front()
+        self.change_items(VecDeque::pop_front)
+    }
+
+    fn change_items<T>(&self, change: impl FnOnce(&mut VecDeque<QueueItem>) -> T) -> T {
+        let items = &mut self.inner.lock().items;
+        let result = change(items);
+        self.has_items.store(!items.is_empty(), Ordering::Release);
+        result
+    }
+
+    /// An item that arrives after the waker was registered is seen here, or wakes the task.
+    #[inline]
+    pub(super) fn has_items(&self) -> bool {
+        self.has_items.load(Ordering::Acquire)
     }
 
     pub(super) fn has_batch(&self) -> bool {
