@@ -17,6 +17,7 @@
 mod brokers;
 mod budget;
 mod callgrind;
+mod cluster;
 mod packets;
 mod paths;
 

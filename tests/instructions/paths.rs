@@ -17,7 +17,7 @@ use quorate_storage::{
 };
 
 use crate::brokers::with_partition;
-use crate::{Outcome, packets};
+use crate::{Outcome, cluster, packets};
 
 /// One hot path.
 pub(crate) struct Path {
@@ -33,7 +33,7 @@ pub(crate) struct Path {
 /// Messages per batch when encoding, decoding and delivering.
 const MESSAGES: u32 = 100;
 
-pub(crate) const PATHS: [Path; 8] = [
+pub(crate) const PATHS: [Path; 10] = [
     Path {
         name: "encode",
         unit: "a message of 128 B in a batch of 100",
@@ -68,6 +68,20 @@ pub(crate) const PATHS: [Path; 8] = [
         units_per_round: 1,
         rounds: 1000,
         run: replicate,
+    },
+    Path {
+        name: "message",
+        unit: "one message in flight from `send` to its receipt, the client and three whole brokers",
+        units_per_round: 1,
+        rounds: 2000,
+        run: cluster::publish,
+    },
+    Path {
+        name: "stream",
+        unit: "the same as the first message of a producer to a partition, with its stream",
+        units_per_round: cluster::PARTITIONS,
+        rounds: 160,
+        run: cluster::open_streams,
     },
     Path {
         name: "deliver",
