@@ -24,7 +24,8 @@ type Inherited = { name: string; value: string; ignored_because?: string };
 export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number; member?: string };
 type Notice = { type: 'info'; msg: 'gap' | 'draining'; topic: string; partition: number; from: number; to: number; reason: string };
 type Loss = { type: 'info'; msg: 'lost'; receipt: string };
-export type SocketMessage = (Delivery | ErrorMessage | Confirmation | Notice | Loss) & { request_id?: string };
+type Recall = { type: 'info'; msg: 'recalled'; topic: string; partition: number };
+export type SocketMessage = (Delivery | ErrorMessage | Confirmation | Notice | Loss | Recall) & { request_id?: string };
 
 /** A WebSocket on which the gateway has confirmed the join. */
 export interface Connection {
@@ -271,6 +272,9 @@ export class Member {
       this.#waiting.add(message);
     } else if (message.type === 'info' && message.msg === 'lost') {
       this.#lose(message.receipt);
+    } else if (message.type === 'info' && message.msg === 'recalled') {
+      // An operator may have cancelled one of these jobs.
+      this.#requeue(this.#waiting.takePartition(message));
     } else if (message.type === 'info') {
       const { msg, topic, partition, from, to, reason } = message;
       if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);
@@ -304,7 +308,7 @@ export class Member {
     const job = this.#running.get(receipt)?.job;
     if (!job) {
       const delivery = this.#waiting.takeByReceipt(receipt);
-      if (delivery) this.#settle([{ delivery, kind: 'requeue' }]);
+      if (delivery) this.#requeue([delivery]);
       return;
     }
 
@@ -356,7 +360,7 @@ export class Member {
     }
 
     if (this.#failuresInRow >= FAILURES_AHEAD_MAX) this.#requeueWaiting();
-    if (this.#waiting.length > 0) this.#waitTimer ??= setTimeout(this.#endLongWait, AHEAD_MS - this.#waiting.waitedMs);
+    if (this.#waiting.length > 0) this.#waitTimer ??= setTimeout(this.#endLongWait, Math.max(0, AHEAD_MS - this.#waiting.waitedMs));
   }
 
   readonly #endLongWait = (): void => {
@@ -475,7 +479,11 @@ export class Member {
   };
 
   #requeueWaiting(): void {
-    this.#settle(this.#waiting.takeAll().map((delivery) => ({ delivery, kind: 'requeue' })));
+    this.#requeue(this.#waiting.takeAll());
+  }
+
+  #requeue(deliveries: Delivery[]): void {
+    this.#settle(deliveries.map((delivery) => ({ delivery, kind: 'requeue' })));
   }
 
   #settle(answers: Answer[]): void {

@@ -9,7 +9,7 @@ const ALONE_FROM_ATTEMPT = 3;
 const FULL_BYTES = 3 << 20;
 
 const bytesOf = ({ message }: Delivery): number => Buffer.byteLength(message.payload ?? '') + Buffer.byteLength(message.payload_base64 ?? '', 'base64');
-export const partitionOf = ({ topic, partition }: Delivery): string => `${topic}/${partition}`;
+export const partitionOf = ({ topic, partition }: Pick<Delivery, 'topic' | 'partition'>): string => `${topic}/${partition}`;
 
 interface WaitingJob {
   delivery: Delivery;
@@ -85,6 +85,10 @@ export class WaitingJobs {
 
   takeAll(): Delivery[] {
     return [...this.#lanes.keys()].flatMap((name) => this.#remove(name, 0, Infinity));
+  }
+
+  takePartition(partition: Pick<Delivery, 'topic' | 'partition'>): Delivery[] {
+    return this.#remove(partitionOf(partition), 0, Infinity);
   }
 
   /** Takes a job, and in partition order drops the later ones of its partition. */

@@ -85,6 +85,26 @@ for (const parallel of [1, 4]) {
   });
 }
 
+test('record that was sent ahead does not run after it is marked as done', async (t) => {
+  await fill('cancelled');
+  const cancelled = TURNING_POINT + 1;
+  const started: number[] = [];
+
+  await work('cancelled', async (job) => {
+    started.push(valueOf(job));
+    if (valueOf(job) !== TURNING_POINT) return;
+
+    // Only the gateway's message shows that the news has reached this process.
+    const parse = t.mock.method(JSON, 'parse');
+    const { was } = await client.finishJob('cancelled', { topic: 'cancelled', partition: 0, offset: cancelled });
+    assert.equal(was, 'waiting');
+    await until(() => parse.mock.calls.some(({ arguments: [text] }) => text.includes('"recalled"')));
+    parse.mock.restore();
+  }, {}, () => isDrained('cancelled'));
+
+  assert.deepEqual(started, numbers(JOBS).filter((value) => value !== cancelled));
+});
+
 test('outage costs an attempt of only a few of the jobs that were sent ahead', async () => {
   await fill('outage');
   const failed = new Set<number>();

@@ -401,8 +401,8 @@ impl JoinedGroups {
         }
     }
 
-    /// Keeps the leases of the workers' jobs alive, and reports lost jobs. Neither waits for a
-    /// quota or for memory.
+    /// Keeps the leases of the workers' jobs alive, and reports lost jobs and recalled partitions.
+    /// None of that waits for a quota or for memory.
     pub(super) fn poll_leases(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>) {
         for joined in &mut self.all {
             let lost = joined
@@ -410,6 +410,10 @@ impl JoinedGroups {
                 .poll_lost(cx, &joined.group, &mut joined.records);
             for receipt in lost.iter().filter(|_| joined.worker.resumes) {
                 self.replies.job_lost(out, joined.group.name(), receipt);
+            }
+            for (topic, partition) in joined.worker.take_recalled(&joined.group) {
+                let group = joined.group.name();
+                self.replies.recalled(out, group, &topic, partition);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::{Gap, GapReason, Group, MessageId, Receipt, TopicId};
+use quorate::{Gap, GapReason, Group, MessageId, PartitionId, Receipt, TopicId};
 use quorate_json::{InheritedView, timestamp};
 use quorate_protocol::internal::millis;
 use serde::Serialize;
@@ -135,6 +135,13 @@ pub(crate) struct LostJob<'a> {
     msg: &'static str,
     /// The job that was taken from this worker. It counts against max until it is answered.
     receipt: &'a str,
+}
+
+#[derive(Serialize)]
+struct RecalledPartition<'a> {
+    msg: &'static str,
+    topic: &'a str,
+    partition: u32,
 }
 
 #[derive(Serialize)]
@@ -328,6 +335,29 @@ impl ReplyWriter {
         let content = LostJob {
             msg: "lost",
             receipt,
+        };
+        self.write(
+            out,
+            "info",
+            &None,
+            GroupContent { group, content },
+            self.now(),
+        );
+    }
+
+    /// Asks a member to give back the records of a partition that it has not started.
+    pub(super) fn recalled(
+        self,
+        out: &mut Vec<u8>,
+        group: &str,
+        topic: &str,
+        partition: PartitionId,
+    ) {
+        let group = Some(group);
+        let content = RecalledPartition {
+            msg: "recalled",
+            topic,
+            partition: partition.get(),
         };
         self.write(
             out,

@@ -12,12 +12,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate::{Group, GroupRecord, LoanReceipt, SettleRecords};
 use quorate_protocol::internal::TIMEOUT_REASON;
-use quorate_protocol::{GroupOrder, HoldMode, MemberWorker, RemoteWorker};
+use quorate_protocol::{GroupOrder, HoldMode, MemberWorker, PartitionId, RemoteWorker};
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::clock::GatewayClock;
@@ -49,6 +50,8 @@ pub(super) struct SocketWorker {
     /// Whether it continues its jobs on another connection.
     pub(super) resumes: bool,
     pub(super) unsent: UnsentJobs,
+    /// The recalled partitions of which it was told, as the member lists them.
+    recalled: Vec<(Arc<str>, PartitionId)>,
     sender: AnswerSender,
     next_check: Pin<Box<Sleep>>,
     /// Starts at the join.
@@ -84,6 +87,7 @@ impl SocketWorker {
             has_leases,
             resumes,
             unsent: UnsentJobs::default(),
+            recalled: Vec::new(),
             sender,
             next_check: Box::pin(sleep(Duration::ZERO)),
             clock: GatewayClock::start(),
@@ -226,6 +230,18 @@ impl SocketWorker {
                 .is_some_and(|job| !std::mem::replace(&mut job.is_lost, true))
         });
         lost
+    }
+
+    /// The partitions that were recalled since the last call, if the worker may have their records
+    /// ahead. A recall is also how an operator's change of a waiting record reaches a member.
+    pub(super) fn take_recalled(&mut self, group: &Group) -> Vec<(Arc<str>, PartitionId)> {
+        if self.has_leases || !self.window.sends_ahead() {
+            return Vec::new();
+        }
+
+        let told = std::mem::replace(&mut self.recalled, group.recalled_partitions());
+        let new = self.recalled.iter().filter(|one| !told.contains(one));
+        new.cloned().collect()
     }
 
     fn adapt_prefetch(&mut self, group: &Group, sent: &SentRecords) {

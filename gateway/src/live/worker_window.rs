@@ -99,6 +99,10 @@ impl WorkerWindow {
         self.prefetch
     }
 
+    pub(super) fn sends_ahead(&self) -> bool {
+        self.prefetching == Prefetching::AtWorker
+    }
+
     /// The most jobs in the gateway and at the worker together.
     pub(super) const fn taken_max(&self) -> usize {
         self.slots + self.prefetch

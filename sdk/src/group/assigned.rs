@@ -380,6 +380,10 @@ impl Assigned {
             owned.commit_by = self.core.clock.monotonic() + self.options.session_timeout;
             state.add_urgent_work(broker);
         }
+
+        // A gateway tells the worker to which it has sent records ahead.
+        drop(state);
+        self.signals.wake();
     }
 
     /// A broker ends an assignment.

@@ -30,7 +30,7 @@ const REQUESTS: [&str; 9] = [
     "type=renew request_id? token",
 ];
 
-const MESSAGES: [&str; 12] = [
+const MESSAGES: [&str; 13] = [
     "type=ack request_id? topic status=ok client_id resume? position? ts",
     "type=ack request_id? topic status=ok id partition offset term level duplicate ts",
     "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone?",
@@ -44,6 +44,7 @@ const MESSAGES: [&str; 12] = [
     "type=info msg=draining group ts",
     "type=pong request_id? ts",
     "type=info msg=lost group receipt ts",
+    "type=info msg=recalled group topic partition ts",
 ];
 
 /// Adds `SocketRequest` and `SocketMessage` to the components.

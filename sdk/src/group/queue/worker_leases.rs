@@ -98,6 +98,19 @@ impl Group {
         }
     }
 
+    /// The partitions that a broker has recalled, and that wait for the answers to their records in
+    /// flight. A recall wakes the task that waits for the next record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recalled_partitions(&self) -> Vec<(Arc<str>, PartitionId)> {
+        let state = self.assigned.state.lock();
+        let owned = state.partitions.iter();
+        owned
+            .filter(|(_, owned)| owned.progress.recalled && owned.progress.delivered() > 0)
+            .map(|((_, partition), owned)| (Arc::clone(&owned.topic), *partition))
+            .collect()
+    }
+
     /// Whether the circuit breaker is open.
     #[doc(hidden)]
     #[must_use]
