@@ -16,7 +16,7 @@ use crate::partition::dedup::receipts::Receipts;
 /// Limits the bytes that a removal moves, and the entries that a search skips.
 const CHUNK_PRODUCERS: usize = 64;
 /// Enough for most entries with all their receipts.
-const ENTRY_BYTES: usize = 320;
+const ENTRY_BYTES: usize = 256;
 const ENTRY_INVARIANT: &str = "a chunk has a valid entry for each of its tags";
 
 /// Producers in the order in which they were added.

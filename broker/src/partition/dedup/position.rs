@@ -39,6 +39,18 @@ impl BatchPosition {
         append_time: HybridTime::new(0),
     };
 
+    /// The difference of each number.
+    pub(super) const fn wrapping_sub(&self, other: &Self) -> Self {
+        let offset = self.base_offset.get().wrapping_sub(other.base_offset.get());
+        let term = self.term.get().wrapping_sub(other.term.get());
+        let time = self.append_time.get().wrapping_sub(other.append_time.get());
+        Self {
+            base_offset: Offset::new(offset),
+            term: Term::new(term),
+            append_time: HybridTime::new(time),
+        }
+    }
+
     /// Writes the differences from `last`, which are small for consecutive positions.
     pub(super) fn encode(&self, writer: &mut Writer, last: &Self) {
         writer.varint(zigzag(last.base_offset.get(), self.base_offset.get()));

@@ -106,7 +106,9 @@ impl ProducerState {
         writer.count(self.receipts.len());
         let mut before = BatchPosition::ZERO;
         for receipt in self.receipts.iter() {
-            receipt.encode(writer, &before);
+            writer.varint(u64::from(receipt.count));
+            writer.u32(receipt.body_crc);
+            receipt.position.encode(writer, &before);
             before = receipt.position;
         }
     }
@@ -115,7 +117,11 @@ impl ProducerState {
     fn decode_receipts(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
         let mut before = BatchPosition::ZERO;
         for _ in 0..reader.count("batches of a producer", BATCHES_IN_FLIGHT_MAX)? {
-            let receipt = BatchReceipt::decode(reader, &before)?;
+            let receipt = BatchReceipt {
+                count: reader.varint_u32()?,
+                body_crc: reader.u32()?,
+                position: BatchPosition::decode(reader, &before)?,
+            };
             before = receipt.position;
             self.receipts.push(receipt);
         }

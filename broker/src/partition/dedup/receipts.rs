@@ -20,34 +20,13 @@ pub(super) struct BatchReceipt {
     pub(super) position: BatchPosition,
 }
 
-impl BatchReceipt {
-    /// Writes it with the difference from the position before it. Checkpoints have this form too.
-    pub(super) fn encode(&self, writer: &mut Writer, before: &BatchPosition) {
-        writer.varint(u64::from(self.count));
-        writer.u32(self.body_crc);
-        self.position.encode(writer, before);
-    }
-
-    pub(super) fn decode(
-        reader: &mut Reader<'_>,
-        before: &BatchPosition,
-    ) -> Result<Self, CodecError> {
-        Ok(Self {
-            count: reader.varint_u32()?,
-            body_crc: reader.u32()?,
-            position: BatchPosition::decode(reader, before)?,
-        })
-    }
-}
-
 /// At most [`BATCHES_IN_FLIGHT_MAX`] receipts, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Receipts {
+    /// The count and the checksum of each, and between two the difference of their positions.
     bytes: Vec<u8>,
     len: usize,
-    /// The position from which the oldest receipt differs.
-    base: BatchPosition,
-    /// The position from which the next receipt will differ.
+    /// The position of the newest one. The others follow from it, so dropping one changes none.
     last: BatchPosition,
 }
 
@@ -55,7 +34,6 @@ impl Receipts {
     pub(super) const NONE: Self = Self {
         bytes: Vec::new(),
         len: 0,
-        base: BatchPosition::ZERO,
         last: BatchPosition::ZERO,
     };
 
@@ -74,58 +52,65 @@ impl Receipts {
     /// Adds the newest receipt. If there is no room for it, the oldest one is dropped.
     pub(super) fn push(&mut self, receipt: BatchReceipt) {
         if self.len == BATCHES_IN_FLIGHT_MAX {
-            self.drop_oldest();
+            let mut reader = Reader::new(&self.bytes);
+            let mut position = BatchPosition::ZERO;
+            read(&mut reader, &mut position).expect(VALID);
+            let end = self.bytes.len() - reader.rest().len();
+            self.bytes.drain(..end);
+            self.len -= 1;
         }
 
         let mut writer = Writer::from(std::mem::take(&mut self.bytes));
-        receipt.encode(&mut writer, &self.last);
+        if !self.is_empty() {
+            receipt.position.encode(&mut writer, &self.last);
+        }
+        writer.varint(u64::from(receipt.count));
+        writer.u32(receipt.body_crc);
         self.bytes = writer.into_bytes();
         self.last = receipt.position;
         self.len += 1;
     }
 
-    fn drop_oldest(&mut self) {
-        let mut reader = Reader::new(&self.bytes);
-        let oldest = BatchReceipt::decode(&mut reader, &self.base).expect(VALID);
-        let end = self.bytes.len() - reader.rest().len();
-        self.bytes.drain(..end);
-        self.base = oldest.position;
-        self.len -= 1;
+    pub(super) fn iter(&self) -> impl Iterator<Item = BatchReceipt> {
+        let newest = self.starting_at(BatchPosition::ZERO).last();
+        let distance = newest.map_or(BatchPosition::ZERO, |newest| newest.position);
+        self.starting_at(self.last.wrapping_sub(&distance))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = BatchReceipt> {
+    fn starting_at(&self, mut position: BatchPosition) -> impl Iterator<Item = BatchReceipt> {
         let mut reader = Reader::new(&self.bytes);
-        let mut before = self.base;
-        (0..self.len).map(move |_| {
-            let receipt = BatchReceipt::decode(&mut reader, &before).expect(VALID);
-            before = receipt.position;
-            receipt
-        })
+        (0..self.len).map(move |_| read(&mut reader, &mut position).expect(VALID))
     }
 
     /// Writes the end of an entry of the packed queue.
     pub(super) fn pack(&self, writer: &mut Writer) {
         writer.count(self.len);
-        self.base.encode(writer, &BatchPosition::ZERO);
-        self.last.encode(writer, &self.base);
+        self.last.encode(writer, &BatchPosition::ZERO);
         writer.raw(&self.bytes);
     }
 
     pub(super) fn unpack(mut reader: Reader<'_>) -> Result<Self, CodecError> {
         let len = reader.count("receipts", BATCHES_IN_FLIGHT_MAX)?;
-        let base = BatchPosition::decode(&mut reader, &BatchPosition::ZERO)?;
-        let last = BatchPosition::decode(&mut reader, &base)?;
+        let last = BatchPosition::decode(&mut reader, &BatchPosition::ZERO)?;
 
         // A producer is unpacked for its next batch.
         let mut bytes = Vec::with_capacity(reader.rest().len() + RECEIPT_BYTES);
         bytes.extend_from_slice(reader.rest());
-        Ok(Self {
-            bytes,
-            len,
-            base,
-            last,
-        })
+        Ok(Self { bytes, len, last })
     }
+}
+
+/// Reads the receipt at `position`, and moves that to the next one if there is one.
+fn read(reader: &mut Reader<'_>, position: &mut BatchPosition) -> Result<BatchReceipt, CodecError> {
+    let receipt = BatchReceipt {
+        count: reader.varint_u32()?,
+        body_crc: reader.u32()?,
+        position: *position,
+    };
+    if !reader.is_empty() {
+        *position = BatchPosition::decode(reader, position)?;
+    }
+    Ok(receipt)
 }
 
 #[cfg(test)]
