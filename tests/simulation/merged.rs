@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Client, End, Gap, HybridTime, Record, Start};
+use quorate::{Client, End, Gap, GapReason, HybridTime, Record, Start};
 
 use crate::counters::COUNTERS;
+use crate::tombstones::drops_tombstones;
 use crate::trace;
 use crate::workload::{PAUSE, Plan, Shared, TOPIC, advance};
 
@@ -73,12 +74,20 @@ impl Received {
         Some(format!("C12 {topic}/{partition}@{offset} {problem}"))
     }
 
-    /// C5: adds a gap, and returns the promise that it breaks.
+    /// C5 and C14: adds a gap, and returns the promise that it breaks.
     fn add_gap(&mut self, gap: &Gap, plan: &Plan) -> Option<String> {
         let partition = (Arc::clone(&gap.topic), gap.partition.get());
         let next = self.next.insert(partition, gap.to.get());
-        let removes = &*gap.topic == TOPIC && plan.retention_bytes.is_some();
-        let follows = next.is_none_or(|next| next == gap.from.get());
+        let from = gap.from.get();
+        let (removes, follows) = if &*gap.topic == TOPIC {
+            let follows = next.is_none_or(|next| next == from);
+            (plan.retention_bytes.is_some(), follows)
+        } else {
+            // Tombstones expire ahead of a client that is cut off for longer than they stay.
+            // Compaction alone skips offsets without a gap.
+            let expires = drops_tombstones(plan) && gap.reason == GapReason::Retention;
+            (expires, next <= Some(from))
+        };
         (!removes || !follows).then(|| format!("C5 in order, at offset {next:?}: {gap}"))
     }
 }

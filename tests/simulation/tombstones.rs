@@ -41,7 +41,7 @@ enum Reader {
 }
 
 /// Whether tombstones are retained so briefly that passes remove them.
-const fn drops_tombstones(plan: &Plan) -> bool {
+pub(crate) const fn drops_tombstones(plan: &Plan) -> bool {
     plan.seed % 2 == 1
 }
 
