@@ -275,6 +275,10 @@ export class Member {
     } else if (message.type === 'info' && message.msg === 'recalled') {
       // An operator may have cancelled one of these jobs.
       this.#requeue(this.#waiting.takePartition(message));
+    } else if (message.type === 'info' && message.msg === 'draining') {
+      // Without leases, the gateway waits a moment for the last answers.
+      this.#sendAcks();
+      if (this.#waiting.isPartitioned) this.#requeueWaiting();
     } else if (message.type === 'info') {
       const { msg, topic, partition, from, to, reason } = message;
       if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);

@@ -136,6 +136,11 @@ impl JoinedGroup {
         }
     }
 
+    fn stop(&mut self) {
+        self.is_stopped = true;
+        self.worker.stop(&self.group);
+    }
+
     fn unsettled_bytes(&self) -> usize {
         self.bytes + self.worker.unsent.count().bytes
     }
@@ -324,12 +329,25 @@ impl JoinedGroups {
         self.check_receipts(requeue.iter().map(String::as_str))?;
         let mut all = self.all.iter_mut();
         let joined = all.find(|joined| joined.group.name() == group);
-        let joined = joined.ok_or_else(|| no_member(group))?;
-        joined.is_stopped = true;
-        joined.worker.stop(&joined.group);
+        joined.ok_or_else(|| no_member(group))?.stop();
 
         self.requeue(requeue);
         Ok(())
+    }
+
+    /// Sends no further record of any group.
+    pub(super) fn stop_all(&mut self) {
+        self.all.iter_mut().for_each(JoinedGroup::stop);
+    }
+
+    pub(super) fn sends_unleased_ahead(&self) -> bool {
+        let mut workers = self.all.iter().map(|joined| &joined.worker);
+        workers.any(SocketWorker::gets_unleased_ahead)
+    }
+
+    pub(super) fn has_unleased_records(&self) -> bool {
+        let mut all = self.all.iter();
+        all.any(|joined| !joined.worker.has_leases && !joined.records.is_empty())
     }
 
     fn requeue(&mut self, receipts: &[String]) {

@@ -7,10 +7,12 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use quorate::QuotaLimit;
 use quorate_net::memory::{MemoryPermit, Purpose};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::app::App;
@@ -34,6 +36,8 @@ use crate::routes::quota::StreamPace;
 
 /// How many bytes may wait for the client, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// How long a shutdown waits for the answers of a worker that has records ahead.
+const LAST_ANSWERS_WAIT: Duration = Duration::from_millis(500);
 
 /// A WebSocket, its subscriptions and its pending requests.
 #[derive(Debug)]
@@ -54,6 +58,8 @@ pub(super) struct Session<S> {
     access_changed: AccessChange,
     /// Cancelled when the gateway shuts down.
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Runs from then on, if the client may owe answers.
+    last_answers: Option<Pin<Box<Sleep>>>,
     large: LargeMessage,
     gate: OutputGate,
     /// Counts the output that the client has not accepted.
@@ -77,6 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             held: None,
             access_changed: app.access_changed(&caller),
             stop: Box::pin(app.stop().clone().cancelled_owned()),
+            last_answers: None,
             large: LargeMessage::None,
             gate: OutputGate::new(app.memory_for(&caller)),
             unsent: app.memory_for(&caller).charge_output(0),
@@ -142,9 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 Poll::Pending => false,
             };
             self.count_output(has_room);
-            if self.stop.as_mut().poll(cx).is_ready() {
-                let out = &mut self.socket.out;
-                self.subscribers.notify_shutdown(out);
+            if self.poll_shutdown(cx).is_ready() {
                 return Poll::Ready(SessionEnd::by_gateway(
                     close_reason::GOING_AWAY,
                     "this broker is shutting down",
@@ -180,6 +185,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Ready when the gateway shuts down and the connection may end. Records without a lease run
+    /// again unless their answers arrive here, and a fast worker has many of those on their way.
+    fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(deadline) = &mut self.last_answers {
+            let is_answered = !self.subscribers.groups.has_unleased_records()
+                && self.requests.unconfirmed_answers() == 0;
+            if is_answered {
+                return Poll::Ready(());
+            }
+            return deadline.as_mut().poll(cx);
+        }
+
+        ready!(self.stop.as_mut().poll(cx));
+        self.subscribers.notify_shutdown(&mut self.socket.out);
+        if !self.subscribers.groups.sends_unleased_ahead() {
+            return Poll::Ready(());
+        }
+
+        self.subscribers.groups.stop_all();
+        self.last_answers = Some(Box::pin(sleep(LAST_ANSWERS_WAIT)));
+        // The next turn sends the notice.
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Returns the memory of output that is sent, and of readers of history that cannot write.

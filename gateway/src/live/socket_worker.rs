@@ -232,10 +232,15 @@ impl SocketWorker {
         lost
     }
 
+    /// Whether it may get records in partition order before it has answered the earlier ones.
+    pub(super) fn gets_unleased_ahead(&self) -> bool {
+        !self.has_leases && self.window.sends_ahead()
+    }
+
     /// The partitions that were recalled since the last call, if the worker may have their records
     /// ahead. A recall is also how an operator's change of a waiting record reaches a member.
     pub(super) fn take_recalled(&mut self, group: &Group) -> Vec<(Arc<str>, PartitionId)> {
-        if self.has_leases || !self.window.sends_ahead() {
+        if !self.gets_unleased_ahead() {
             return Vec::new();
         }
 

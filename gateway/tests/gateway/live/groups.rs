@@ -1,5 +1,7 @@
 //! Members of consumer groups on a WebSocket.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
@@ -232,6 +234,33 @@ async fn fast_member_gets_records_ahead_in_their_order() {
             }
         }
     }
+}
+
+#[quorate_tests::test]
+async fn closing_gateway_stores_the_last_answers_of_a_member_that_takes_records_ahead() {
+    let (server, admin) = orders().await;
+    drop(admin);
+    let mut socket = Socket::admin(&server).await;
+    let join = json!({
+        "type": "join", "group": "billing", "topics": ["orders"], "max": 1,
+        "one_per_partition": true, "ahead": true, "requeue_later": true,
+    });
+    assert_eq!(socket.answer(join).await["type"], "ack");
+    let (_, _, finished) = event(&mut socket).await;
+    let TestServer {
+        gateway, broker, ..
+    } = server;
+
+    let closing = gateway.close(Duration::from_secs(30));
+    let answering = async {
+        assert_eq!(socket.next().await["msg"], "draining");
+        let ack = json!({"type":"settle","ack":[finished]});
+        assert_eq!(socket.answer(ack).await["type"], "ack");
+        assert_eq!(socket.closed().await, 1001);
+        drop(socket);
+    };
+    tokio::join!(closing, answering);
+    drop(broker);
 }
 
 #[quorate_tests::test]
