@@ -232,7 +232,7 @@ typedef struct quorate_close_report_t {
 
 /** A header of a message: a name and a value. */
 typedef struct quorate_header_t {
-  /** UTF-8. A name that contains a NUL, which other clients can publish, is cut there. */
+  /** UTF-8. A NUL in a name, which other clients can publish, is read as U+FFFD. */
   const char *name;
   /** The value; may be NULL if `value_len` is 0. */
   const void *value;

@@ -160,7 +160,7 @@ pub struct quorate_notice_t {
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]
 pub struct quorate_header_t {
-    /// UTF-8. A name that contains a NUL, which other clients can publish, is cut there.
+    /// UTF-8. A NUL in a name, which other clients can publish, is read as U+FFFD.
     pub name: *const c_char,
     /// The value; may be NULL if `value_len` is 0.
     pub value: *const c_void,

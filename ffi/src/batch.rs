@@ -249,7 +249,7 @@ impl CStringStore {
         }
 
         let kept = self.header_names.entry(header_name.into());
-        kept.or_insert_with(|| until_nul(header_name)).as_ptr()
+        kept.or_insert_with(|| c_string(header_name)).as_ptr()
     }
 
     fn topic_and_broker(&mut self, record: &Record) -> (*const c_char, *const c_char) {
@@ -257,7 +257,7 @@ impl CStringStore {
             Some((known, pointer)) if Arc::ptr_eq(known, name) => *pointer,
             _ => {
                 let kept = self.names.entry(Arc::clone(name));
-                let pointer = kept.or_insert_with(|| until_nul(name)).as_ptr();
+                let pointer = kept.or_insert_with(|| c_string(name)).as_ptr();
                 *last = Some((Arc::clone(name), pointer));
                 pointer
             }
@@ -267,8 +267,9 @@ impl CStringStore {
     }
 }
 
-fn until_nul(text: &str) -> CString {
-    CString::new(text.split('\0').next().unwrap_or_default()).unwrap_or_default()
+/// Cut at a NUL, the text could pass for another name.
+fn c_string(text: &str) -> CString {
+    CString::new(text.replace('\0', "\u{fffd}")).unwrap_or_default()
 }
 
 /// Returns the number of records, or 0 if the handle is invalid.
