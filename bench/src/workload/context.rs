@@ -46,6 +46,8 @@ pub enum RunProgress<'a> {
     Second(&'a Second),
     /// An action that the user has to take now.
     ActionNeeded(&'a str),
+    /// What the run has created and could not delete.
+    LeftBehind(&'a str),
 }
 
 /// A server process on this machine.

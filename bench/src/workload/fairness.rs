@@ -32,14 +32,15 @@ pub(super) async fn run(
         on_progress: &|_| {},
         ..*context.environment
     };
-    let topic = Topic::prepare(environment.client, &params).await?;
+    let topic =
+        Topic::prepare(environment.client, context.environment.on_progress, &params).await?;
     let result = compare(
         &topic.context(&environment, &params, context.options),
         heavy,
     )
     .await;
-    let deleted = topic.delete_if_created().await;
-    result.and_then(|result| deleted.map(|()| result))
+    topic.delete_if_created().await;
+    result
 }
 
 async fn compare(

@@ -5,7 +5,7 @@ use crate::error::BenchError;
 use crate::ledger::Received;
 use crate::params::Mode;
 use crate::workload::catch_up;
-use crate::workload::context::RunContext;
+use crate::workload::context::{RunContext, RunProgress};
 use crate::workload::results::{RATE_SECONDS_MIN, WorkloadResult};
 
 /// Runs against Quorate and deletes the group afterwards.
@@ -15,8 +15,12 @@ pub(super) async fn run_and_delete(context: &RunContext<'_>) -> Result<WorkloadR
         let admin = context.environment.client.admin();
         let deleted = admin.delete_group(&group.name).await;
         // If the run has failed, there may be no group, and the run's error says why.
-        if result.is_ok() {
-            deleted?;
+        if let (Ok(_), Err(error)) = (&result, deleted) {
+            let name = &group.name;
+            let left = format!(
+                "the group {name} is left behind: {error}; delete it with: quorate group delete {name}"
+            );
+            (context.environment.on_progress)(RunProgress::LeftBehind(&left));
         }
     }
     result

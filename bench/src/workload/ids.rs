@@ -102,10 +102,11 @@ async fn without_ids(context: &RunContext<'_>) -> Result<WorkloadResult, BenchEr
         duration: context.params.duration.min(PLAIN_TIME_MAX),
         ..context.params.clone()
     };
-    let topic = Topic::prepare(context.environment.client, &params).await?;
-    let context = topic.context(context.environment, &params, context.options);
+    let environment = context.environment;
+    let topic = Topic::prepare(environment.client, environment.on_progress, &params).await?;
+    let context = topic.context(environment, &params, context.options);
     let measured = phase::run(&context, &LoadPlan::for_workload(&context)).await;
-    topic.delete_if_created().await?;
+    topic.delete_if_created().await;
     results::compute(&params, measured?)
 }
 

@@ -67,10 +67,11 @@ async fn plain_acks(context: &RunContext<'_>) -> Result<Option<Latency>, BenchEr
         duration: context.params.duration.min(PLAIN_TIME_MAX),
         ..context.params.clone()
     };
-    let topic = Topic::prepare(context.environment.client, &params).await?;
-    let context = topic.context(context.environment, &params, context.options);
+    let environment = context.environment;
+    let topic = Topic::prepare(environment.client, environment.on_progress, &params).await?;
+    let context = topic.context(environment, &params, context.options);
     let measured = phase::run(&context, &LoadPlan::for_workload(&context)).await;
-    topic.delete_if_created().await?;
+    topic.delete_if_created().await;
     measured?.total.acks.summary()
 }
 

@@ -36,19 +36,27 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
             builder.set(key, value)
         })
         .await?;
-    let prepare = || Topic::prepare(environment.client, params);
+    let prepare = || Topic::prepare(environment.client, environment.on_progress, params);
     let topics = [prepare().await?, prepare().await?, prepare().await?];
     let names = topics.each_ref().map(Topic::name);
     let results = Box::pin(measure(context, &client, names)).await;
     brokers.sample();
     let admin = environment.client.admin();
-    for group in admin.groups().await? {
-        if group.name == context.topic || names.contains(&group.name.as_str()) {
-            admin.delete_group(&group.name).await?;
+    let deleting = async {
+        for group in admin.groups().await? {
+            if group.name == context.topic || names.contains(&group.name.as_str()) {
+                admin.delete_group(&group.name).await?;
+            }
         }
+        Ok::<_, quorate::Error>(())
+    };
+    if let Err(error) = deleting.await {
+        let left =
+            format!("the groups of the run are left behind: {error}; see quorate group list");
+        (environment.on_progress)(RunProgress::LeftBehind(&left));
     }
     for topic in &topics {
-        topic.delete_if_created().await?;
+        topic.delete_if_created().await;
     }
     Ok(WorkloadResult {
         costs: None,

@@ -70,7 +70,7 @@ pub async fn run(
         settings: neighbor.unwrap_or_default(),
         ..*environment
     };
-    let topic = Topic::prepare(environment.client, params).await?;
+    let topic = Topic::prepare(environment.client, environment.on_progress, params).await?;
     let mut context = topic.context(environment, params, options);
     context.ids = filled_ids.is_some();
     let mut ids = None;
@@ -98,10 +98,9 @@ pub async fn run(
         },
     };
     let cluster = topic.describe().await;
-    let deleted = topic.delete_if_created().await;
+    topic.delete_if_created().await;
     let result = result?;
     let cluster = cluster?;
-    deleted?;
     let report = Report {
         schema: SCHEMA,
         tool: tool(),

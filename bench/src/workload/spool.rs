@@ -13,7 +13,7 @@ use crate::histogram::Latencies;
 use crate::params::Params;
 use crate::payload::{PayloadKind, PayloadPool};
 use crate::schema::Latency;
-use crate::workload::context;
+use crate::workload::context::{self, RunProgress};
 use crate::workload::topic::Topic;
 
 /// The bytes of all messages, unless their number is given.
@@ -82,15 +82,17 @@ pub async fn measure_spool(
     settings: &[(String, String)],
     params: &Params,
     parent: &Path,
+    on_progress: &dyn Fn(RunProgress<'_>),
 ) -> Result<SpoolRates, BenchError> {
     let directory = parent.join(format!("bench-{}", context::run_number()));
     std::fs::create_dir(&directory).map_err(BenchError::system(
         "cannot create a directory in that of --spool",
     ))?;
     let measured = async {
-        let topic = Topic::prepare(client, params).await?;
+        let topic = Topic::prepare(client, on_progress, params).await?;
         let measured = measure(client, settings, params, &directory, topic.name()).await;
-        topic.delete_if_created().await.and(measured)
+        topic.delete_if_created().await;
+        measured
     };
     let measured = measured.await;
     std::fs::remove_dir_all(&directory).map_err(BenchError::system("cannot delete the spool"))?;

@@ -14,7 +14,7 @@ use crate::params::{Mode, Params};
 use crate::schema::ClusterFacts;
 use crate::workers::TargetConfig;
 use crate::workload::context;
-use crate::workload::context::{RunContext, RunEnvironment, ServerProcess};
+use crate::workload::context::{RunContext, RunEnvironment, RunProgress, ServerProcess};
 
 /// The longest wait until all partitions have a leader and all replicas are in sync.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -44,6 +44,7 @@ pub(super) struct PartitionLeader {
 /// The topic and the brokers of the cluster.
 pub(super) struct Topic<'a> {
     client: &'a Client,
+    on_progress: &'a dyn Fn(RunProgress<'_>),
     name: String,
     /// The topic was created for the run.
     created: bool,
@@ -53,7 +54,11 @@ pub(super) struct Topic<'a> {
 
 impl<'a> Topic<'a> {
     /// Creates a topic unless the user names one, and waits until all replicas are in sync.
-    pub(super) async fn prepare(client: &'a Client, params: &Params) -> Result<Self, BenchError> {
+    pub(super) async fn prepare(
+        client: &'a Client,
+        on_progress: &'a dyn Fn(RunProgress<'_>),
+        params: &Params,
+    ) -> Result<Self, BenchError> {
         let run = context::run_number();
         let brokers = brokers(client).await?;
         let name = match &params.topic {
@@ -62,6 +67,7 @@ impl<'a> Topic<'a> {
         };
         let topic = Self {
             client,
+            on_progress,
             name,
             created: params.topic.is_none(),
             run,
@@ -69,7 +75,7 @@ impl<'a> Topic<'a> {
         };
         let ready = topic.wait_for(is_in_sync).await;
         if ready.is_err() {
-            topic.delete_if_created().await?;
+            topic.delete_if_created().await;
         }
         ready.map(|_| topic)
     }
@@ -104,12 +110,17 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// Deletes the topic if it was created for the run.
-    pub(super) async fn delete_if_created(&self) -> Result<(), BenchError> {
-        if self.created {
-            self.client.admin().delete_topic(&self.name).await?;
+    /// Deletes the topic if it was created for the run. A failure must not cost the run its result.
+    pub(super) async fn delete_if_created(&self) {
+        let name = &self.name;
+        if self.created
+            && let Err(error) = self.client.admin().delete_topic(name).await
+        {
+            let left = format!(
+                "the topic {name} is left behind: {error}; delete it with: quorate topic delete {name}"
+            );
+            (self.on_progress)(RunProgress::LeftBehind(&left));
         }
-        Ok(())
     }
 
     /// The cluster and the topic's settings, for the report.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use indicatif::ProgressBar;
 use quorate_bench::{Mode, Params, RunProgress, Second};
 
+use crate::failure::Failure;
 use crate::output::Output;
 
 /// Without a terminal, one line is printed per this many seconds.
@@ -39,6 +40,10 @@ impl<'a> ProgressReporter<'a> {
             RunProgress::Started(what) if self.bar.is_hidden() => self.output.note(what),
             RunProgress::Started(what) => self.bar.set_message(what.to_owned()),
             RunProgress::Second(second) => self.second(second),
+            RunProgress::LeftBehind(what) => {
+                self.bar
+                    .suspend(|| self.output.warning(&Failure::usage(what)));
+            }
             RunProgress::ActionNeeded(what) => self.bar.suspend(|| self.output.note(what)),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_bench::{Params, SpoolRates};
+use quorate_bench::{Params, RunProgress, SpoolRates};
 
 use crate::client::settings::Settings;
 use crate::failure::{Exit, Failure};
@@ -11,6 +11,7 @@ use crate::output::Output;
 use crate::output::delay_notes::size_text;
 use crate::process::runtime;
 use crate::tools::bench::cluster::BenchCluster;
+use crate::tools::bench::progress::ProgressReporter;
 use crate::tools::bench::{Arguments, Workload};
 
 pub(super) fn run(
@@ -31,7 +32,9 @@ pub(super) fn run(
     let measure = async |settings: &Settings, _: Option<&mut BenchCluster>| {
         let pairs = settings.pairs();
         let measuring = settings.with_client(async |client| {
-            Ok(quorate_bench::measure_spool(client, &pairs, &params, directory).await?)
+            let reporter = ProgressReporter::new(&invocation.output, &params);
+            let report = |progress: RunProgress<'_>| reporter.report(progress);
+            Ok(quorate_bench::measure_spool(client, &pairs, &params, directory, &report).await?)
         });
         measuring.await
     };
