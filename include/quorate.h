@@ -77,7 +77,7 @@
 
 /** Initializes an empty message: `quorate_message_t m = QUORATE_MESSAGE_INIT;` */
 #define QUORATE_MESSAGE_INIT \
-  { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0, 0, 0 }
+  { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
 
 /** Initializes the argument of `quorate_client_stats`. */
 #define QUORATE_STATS_INIT { sizeof(quorate_stats_t), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
@@ -130,6 +130,15 @@
  * partition was returned before this one.
  */
 #define QUORATE_RECORD_LATE 1
+
+/** Result of `quorate_consumer_expiry`: the record has not expired. */
+#define QUORATE_EXPIRY_PENDING 0
+
+/** Result of `quorate_consumer_expiry`: the record has expired, and is left out. */
+#define QUORATE_EXPIRY_SKIP 1
+
+/** Result of `quorate_consumer_expiry`: the record has expired, and counts as a tombstone. */
+#define QUORATE_EXPIRY_TOMBSTONE 2
 
 /** `quorate_notice_t.change`: the partition was assigned to the member. */
 #define QUORATE_PARTITION_ASSIGNED 1
@@ -284,6 +293,13 @@ typedef struct quorate_message_t {
    * Stored as the header `quorate-deliver-at`.
    */
   int64_t deliver_at_us;
+  /**
+   * In place of `expires_at_us`: the message expires so many microseconds after it is accepted.
+   * That does not depend on the clock of this machine. 0: not set.
+   */
+  int64_t ttl_us;
+  /** In place of `deliver_at_us`, in the same way. */
+  int64_t delay_us;
 } quorate_message_t;
 
 /** The report of one message: its receipt or its error. */
@@ -381,6 +397,13 @@ typedef struct quorate_record_t {
   uint32_t flags;
   /** Always 0. */
   uint32_t reserved;
+  /** The `timestamp_us` of the message, or the producer's clock when it was sent. */
+  int64_t producer_timestamp_us;
+  /**
+   * The principal that has published the record, such as "client/press-7", as the leader has
+   * verified it. NULL unless the topic had the setting "store_publisher" then.
+   */
+  const char *publisher;
 } quorate_record_t;
 
 /** A partition that is assigned to a member of a consumer group, or taken from it. */
@@ -1308,7 +1331,8 @@ quorate_status_t quorate_spool_open(const struct quorate_config_t *config,
  * Writes `count` messages to the disk: all of them, or none if the call fails. They share one
  * flush, and get consecutive numbers from `*first` on; `first` may be NULL. `timeout_ms` limits
  * only the wait for room in a full spool.
- * Waits for the disk. Call it from any thread.
+ * Waits for the disk. Call it from any thread. Calls that overlap, also deferred ones, have no
+ * promised order: pass messages whose order matters in one call, or wait for each.
  *
  * Errors: `QUORATE_E_SPOOL_FULL`. `QUORATE_E_BATCH_TOO_LARGE`: the messages take more than half of
  * "spool.bytes_max", or 64 MiB. `QUORATE_E_SPOOL_FILES`: the disk has failed; if
@@ -1459,6 +1483,19 @@ int32_t quorate_consumer_event_fd(struct quorate_consumer_t *consumer);
  * Does not block. Call it from any thread.
  */
 uint64_t quorate_consumer_lag(struct quorate_consumer_t *consumer);
+
+/**
+ * For a binding that keeps the records of a subscription before its program takes them: returns
+ * what has become of a record of `topic` whose header "quorate-expires" has this time, as
+ * `QUORATE_EXPIRY_...`. An invalid handle or topic gives `QUORATE_EXPIRY_PENDING`.
+ * Does not block. Call it from any thread.
+ *
+ * Preconditions:
+ * `topic` is NULL or NUL-terminated.
+ */
+uint32_t quorate_consumer_expiry(struct quorate_consumer_t *consumer,
+                                 const char *topic,
+                                 uint64_t expires_at_us);
 
 /**
  * Returns in `*position` the position of the subscription after the records that were taken, as a
@@ -2005,8 +2042,8 @@ quorate_status_t quorate_requester_open(struct quorate_client_t *client,
 /**
  * Publishes a request to `topic` and returns its reply as a batch of one record. Free the batch
  * with `quorate_batch_free`. The request expires with the time limit, unless the message has
- * `expires_at_us`. Waits for the reply. `client.request_timeout_ms` limits each request, also with
- * a longer `timeout_ms`. Call it from any thread, but not from a callback.
+ * an expiry of its own. Waits for the reply. The time limit is `timeout_ms`, or with -1
+ * `client.request_timeout_ms`. Call it from any thread, but not from a callback.
  *
  * Errors, with `*out` NULL: those of `quorate_publish`. `QUORATE_E_WAIT_TIMEOUT`, or
  * `QUORATE_E_TIMEOUT` with `timeout_ms` -1: no reply has arrived; the request may have been

@@ -404,18 +404,28 @@ class message {
   // Unix epoch.
   message &expires_at_us(std::int64_t micros) {
     raw_.expires_at_us = micros;
+    raw_.ttl_us = 0;
+    return *this;
+  }
+  // The same, counted from each send. It does not depend on the clock of this machine.
+  message &ttl(std::chrono::microseconds time) {
+    raw_.expires_at_us = 0;
+    // To the library, 0 means no expiry.
+    raw_.ttl_us = time.count() > 0 ? time.count() : 1;
     return *this;
   }
   // Work queues deliver the message at this time or soon after it, in microseconds since the Unix
   // epoch.
   message &deliver_at_us(std::int64_t micros) {
     raw_.deliver_at_us = micros;
+    raw_.delay_us = 0;
     return *this;
   }
-  // The same, counted from now.
+  // The same, counted from each send. It does not depend on the clock of this machine.
   message &delay(std::chrono::microseconds time) {
-    const auto now = std::chrono::system_clock::now().time_since_epoch();
-    return deliver_at_us((std::chrono::duration_cast<decltype(time)>(now) + time).count());
+    raw_.deliver_at_us = 0;
+    raw_.delay_us = time.count() > 0 ? time.count() : 0;
+    return *this;
   }
 
   // The structure for the C functions; valid until this message is changed or destroyed.
@@ -493,6 +503,14 @@ class record {
   }
   std::uint64_t offset() const { return raw_->offset; }
   std::uint32_t partition() const { return raw_->partition; }
+  // The timestamp of the message, or the producer's clock when it was sent, in microseconds since
+  // the Unix epoch.
+  std::int64_t producer_timestamp_us() const { return raw_->producer_timestamp_us; }
+  // The verified principal that has published it, if the topic has the setting "store_publisher".
+  std::optional<std::string_view> publisher() const {
+    if (raw_->publisher == nullptr) return std::nullopt;
+    return raw_->publisher;
+  }
   // How many times a consumer group has delivered the record, this time included.
   std::uint32_t attempt() const { return raw_->attempt; }
   // With "subscribe.ordered_within_ms": a later record of another partition was returned before.

@@ -94,6 +94,7 @@ node --no-experimental-require-module --input-type=commonjs -e 'require("quorate
 run_tests client.test.js
 [ ! -f groups.test.js ] || run_tests groups.test.js
 [ ! -f fast-workers.test.js ] || run_tests fast-workers.test.js
+[ ! -f devices.test.js ] || run_tests devices.test.js
 
 # Only these tests have the optional dependency.
 ln -s "$modules/@opentelemetry" node_modules/@opentelemetry

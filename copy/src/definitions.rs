@@ -35,6 +35,7 @@ pub fn changeable(settings: &TopicSettings) -> SettingTexts {
         ("dedup_ids_max", cap),
         ("segment_age_ms", settings.segment_age_ms.to_string()),
         ("record_bytes_max", settings.record_bytes_max.to_string()),
+        ("store_publisher", settings.store_publisher.to_string()),
     ];
     texts.map(|(name, value)| (name.to_owned(), value)).into()
 }

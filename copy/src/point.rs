@@ -110,6 +110,7 @@ pub struct TopicPoint {
     /// The number of replicas of each partition.
     pub replicas: u32,
     /// The settings.
+    #[serde(with = "all_settings")]
     pub settings: TopicSettings,
     /// All partitions, in the order of their numbers.
     pub partitions: Vec<PartitionPoint>,
@@ -438,6 +439,39 @@ impl PartitionPoint {
             (Some(why), false) => Some(format!("incomplete: {why}")),
             (None, absent) => absent.then(|| "missing".to_owned()),
         }
+    }
+}
+
+mod all_settings {
+    //! The settings of a topic, with the one that their layout on the wire lacks.
+
+    use quorate_protocol::TopicSettings;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Stored {
+        #[serde(flatten)]
+        others: TopicSettings,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        store_publisher: bool,
+    }
+
+    pub(super) fn serialize<S: Serializer>(all: &TopicSettings, to: S) -> Result<S::Ok, S::Error> {
+        let stored = Stored {
+            others: *all,
+            store_publisher: all.store_publisher,
+        };
+        stored.serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<TopicSettings, D::Error> {
+        let stored = Stored::deserialize(from)?;
+        Ok(TopicSettings {
+            store_publisher: stored.store_publisher,
+            ..stored.others
+        })
     }
 }
 

@@ -53,6 +53,13 @@ pub const QUORATE_MSG_HAS_PARTITION: u32 = 1;
 /// partition was returned before this one.
 pub const QUORATE_RECORD_LATE: u32 = 1;
 
+/// Result of `quorate_consumer_expiry`: the record has not expired.
+pub const QUORATE_EXPIRY_PENDING: u32 = 0;
+/// Result of `quorate_consumer_expiry`: the record has expired, and is left out.
+pub const QUORATE_EXPIRY_SKIP: u32 = 1;
+/// Result of `quorate_consumer_expiry`: the record has expired, and counts as a tombstone.
+pub const QUORATE_EXPIRY_TOMBSTONE: u32 = 2;
+
 /// `quorate_notice_t.change`: the partition was assigned to the member.
 pub const QUORATE_PARTITION_ASSIGNED: u32 = 1;
 /// `quorate_notice_t.change`: the partition moves to another member when the notice is freed.
@@ -206,6 +213,11 @@ pub struct quorate_message_t {
     /// 0: at once. Subscriptions, and groups that keep the order of partitions, ignore it.
     /// Stored as the header `quorate-deliver-at`.
     pub deliver_at_us: i64,
+    /// In place of `expires_at_us`: the message expires so many microseconds after it is accepted.
+    /// That does not depend on the clock of this machine. 0: not set.
+    pub ttl_us: i64,
+    /// In place of `deliver_at_us`, in the same way.
+    pub delay_us: i64,
 }
 
 /// The report of one message: its receipt or its error.
@@ -275,6 +287,11 @@ pub struct quorate_record_t {
     pub flags: u32,
     /// Always 0.
     pub reserved: u32,
+    /// The `timestamp_us` of the message, or the producer's clock when it was sent.
+    pub producer_timestamp_us: i64,
+    /// The principal that has published the record, such as "client/press-7", as the leader has
+    /// verified it. NULL unless the topic had the setting "store_publisher" then.
+    pub publisher: *const c_char,
 }
 
 /// The result of closing a client or producer.

@@ -194,7 +194,7 @@ fn view(
 ) -> quorate_record_t {
     let (payload, payload_len) = part(record.value.as_deref());
     let (key, key_len) = part(record.key.as_deref());
-    let (topic, broker) = texts.topic_and_broker(record);
+    let [topic, broker, publisher] = texts.names_of(record);
     quorate_record_t {
         topic,
         broker,
@@ -216,6 +216,8 @@ fn view(
         attempt: 1,
         flags: if record.late { QUORATE_RECORD_LATE } else { 0 },
         reserved: 0,
+        producer_timestamp_us: micros(record.producer_timestamp),
+        publisher,
     }
 }
 
@@ -235,11 +237,11 @@ fn part(bytes: Option<&[u8]>) -> (*const c_void, usize) {
 struct CStringStore {
     /// Each name is kept once, so a binding can decode it once for all records of a batch.
     header_names: BTreeMap<Box<str>, CString>,
-    /// Those of topics and brokers stay until the batch is freed, so an address always has the
-    /// same name.
+    /// Those of topics, brokers and publishers stay until the batch is freed, so an address always
+    /// has the same name.
     names: BTreeMap<Arc<str>, CString>,
-    /// The topic and the broker of the last record, which the next one usually has too.
-    last: [Option<(Arc<str>, *const c_char)>; 2],
+    /// Those of the last record, which the next one usually has too.
+    last: [Option<(Arc<str>, *const c_char)>; 3],
 }
 
 impl CStringStore {
@@ -252,7 +254,8 @@ impl CStringStore {
         kept.or_insert_with(|| c_string(header_name)).as_ptr()
     }
 
-    fn topic_and_broker(&mut self, record: &Record) -> (*const c_char, *const c_char) {
+    /// The topic, the broker, and the publisher or NULL.
+    fn names_of(&mut self, record: &Record) -> [*const c_char; 3] {
         let mut find = |last: &mut Option<(Arc<str>, *const c_char)>, name: &Arc<str>| match last {
             Some((known, pointer)) if Arc::ptr_eq(known, name) => *pointer,
             _ => {
@@ -262,8 +265,12 @@ impl CStringStore {
                 pointer
             }
         };
-        let [topic, broker] = &mut self.last;
-        (find(topic, &record.topic), find(broker, &record.broker))
+        let [topic, broker, publisher] = &mut self.last;
+        [
+            find(topic, &record.topic),
+            find(broker, &record.broker),
+            (record.publisher.as_ref()).map_or(null(), |name| find(publisher, name)),
+        ]
     }
 }
 
@@ -485,5 +492,15 @@ pub extern "C" fn quorate_batch_free(batch: *mut quorate_batch_t) {
     if !batch.is_null() {
         // The function returns nothing, and an invalid handle leaves nothing to free.
         let _ = guard(|| BATCHES.remove(batch));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_with_a_nul_is_not_taken_for_its_beginning() {
+        assert_eq!(c_string("tenant\0x").to_str(), Ok("tenant\u{fffd}x"));
     }
 }

@@ -3,12 +3,12 @@
 use std::ffi::{c_char, c_void};
 use std::sync::{Arc, OnceLock, Weak};
 
-use quorate::{ErrorCode, Start};
+use quorate::{ErrorCode, Record, Start};
 use tokio_util::sync::CancellationToken;
 
 use crate::abi::{
-    QUORATE_END, QUORATE_OK, quorate_batch_t, quorate_client_t, quorate_config_t,
-    quorate_consumer_t, quorate_status_t,
+    QUORATE_END, QUORATE_EXPIRY_PENDING, QUORATE_EXPIRY_SKIP, QUORATE_EXPIRY_TOMBSTONE, QUORATE_OK,
+    quorate_batch_t, quorate_client_t, quorate_config_t, quorate_consumer_t, quorate_status_t,
 };
 use crate::any_subscription::{AnySubscription, no_position};
 use crate::batch::{BATCHES, Batch};
@@ -19,6 +19,7 @@ use crate::event_fd::EventFd;
 use crate::failure::Failure;
 use crate::group_reader::{Demand, Fetched, GroupReader};
 use crate::handle::{Kind, Table};
+use crate::message::EXPIRES_HEADER;
 use crate::pending_records::PendingRecords;
 use crate::topic_reader::TopicReader;
 use crate::{boundary, call, message, settings, strings};
@@ -252,7 +253,8 @@ pub unsafe extern "C" fn quorate_subscribe(
             &client.closed,
             opening,
             move |opened| {
-                let source = RecordSource::Topic(Box::new(TopicReader::new(opened?)));
+                let reader = TopicReader::new(owner.sdk.clone(), opened?);
+                let source = RecordSource::Topic(Box::new(reader));
                 out.set(CONSUMERS.insert(Consumer::new(source, owner))?);
                 Ok(())
             },
@@ -406,6 +408,35 @@ pub extern "C" fn quorate_consumer_lag(consumer: *mut quorate_consumer_t) -> u64
         })
     });
     lag.unwrap_or(0)
+}
+
+/// For a binding that keeps the records of a subscription before its program takes them: returns
+/// what has become of a record of `topic` whose header "quorate-expires" has this time, as
+/// `QUORATE_EXPIRY_...`. An invalid handle or topic gives `QUORATE_EXPIRY_PENDING`.
+/// Does not block. Call it from any thread.
+///
+/// # Safety
+/// `topic` is NULL or NUL-terminated.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_consumer_expiry(
+    consumer: *mut quorate_consumer_t,
+    topic: *const c_char,
+    expires_at_us: u64,
+) -> u32 {
+    let expiry = guard(|| {
+        // SAFETY: guaranteed by the caller.
+        let topic = unsafe { boundary::text(topic, "topic") }?;
+        let record = Record::new(topic, "").with_header(EXPIRES_HEADER, expires_at_us.to_string());
+
+        Ok(
+            match CONSUMERS.get(consumer)?.client.sdk.unless_expired(record) {
+                None => QUORATE_EXPIRY_SKIP,
+                Some(record) if record.value.is_none() => QUORATE_EXPIRY_TOMBSTONE,
+                Some(_) => QUORATE_EXPIRY_PENDING,
+            },
+        )
+    });
+    expiry.unwrap_or(QUORATE_EXPIRY_PENDING)
 }
 
 /// Returns in `*position` the position of the subscription after the records that were taken, as a

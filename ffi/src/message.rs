@@ -21,12 +21,16 @@ const STRUCT_BYTES_MAX: usize = 1024;
 const FIRST_STRUCT_BYTES: usize = offset_of!(quorate_message_t, expires_at_us);
 /// The size of the structure in version 0.2.0.
 const SECOND_STRUCT_BYTES: usize = offset_of!(quorate_message_t, deliver_at_us);
+/// The size of the structure up to version 0.9.
+const THIRD_STRUCT_BYTES: usize = offset_of!(quorate_message_t, ttl_us);
 /// The header that `Message::deliver_at` sets.
 const DELIVER_AT_HEADER: &str = "quorate-deliver-at";
 /// The header that `Message::expires_at` sets.
-const EXPIRES_HEADER: &str = "quorate-expires";
-/// The maximum number of decimal digits of a `u64`.
-const DIGITS_MAX: usize = 20;
+pub(crate) const EXPIRES_HEADER: &str = "quorate-expires";
+/// What `Message::ttl` and `Message::delay` write before their microseconds.
+const AFTER_NOW: &[u8] = b"now+";
+/// That, and the decimal digits of a `u64`.
+const TIME_BYTES_MAX: usize = AFTER_NOW.len() + 20;
 
 type Header<'a> = (&'a str, Option<&'a [u8]>);
 
@@ -61,7 +65,8 @@ pub(crate) unsafe fn read<T>(
         },
         timestamp_us: time(message.timestamp_us, "timestamp_us")?,
     };
-    if message.headers_len == 0 && message.expires_at_us | message.deliver_at_us == 0 {
+    let times = message.expires_at_us | message.deliver_at_us | message.ttl_us | message.delay_us;
+    if message.headers_len == 0 && times == 0 {
         return visit(&plain);
     }
     // SAFETY: guaranteed by the caller.
@@ -141,7 +146,7 @@ pub(crate) fn owned(message: &MessageRef<'_>) -> Message {
 unsafe fn checked(message: *const quorate_message_t) -> Result<quorate_message_t, Failure> {
     // SAFETY: guaranteed by the caller.
     let size = unsafe { struct_size(message) }?;
-    if size == FIRST_STRUCT_BYTES || size == SECOND_STRUCT_BYTES {
+    if [FIRST_STRUCT_BYTES, SECOND_STRUCT_BYTES, THIRD_STRUCT_BYTES].contains(&size) {
         // SAFETY: all fields are numbers or pointers, which may be 0.
         let mut copy: quorate_message_t = unsafe { std::mem::zeroed() };
         let (from, to) = (message.cast::<u8>(), (&raw mut copy).cast::<u8>());
@@ -255,9 +260,33 @@ unsafe fn given_headers(message: &quorate_message_t) -> Result<&[quorate_header_
     Ok(unsafe { std::slice::from_raw_parts(message.headers, len) })
 }
 
-/// Writes a number as text at the end of `digits`, and returns that part.
-fn decimal(mut number: u64, digits: &mut [u8; DIGITS_MAX]) -> &[u8] {
-    let mut first = DIGITS_MAX;
+/// The value of a header for the field with a time or that with a duration. Each comes with its
+/// name. `None` if both are 0.
+fn header_time<'a>(
+    (at_us, at_name): (i64, &str),
+    (after_us, after_name): (i64, &str),
+    text: &'a mut [u8; TIME_BYTES_MAX],
+) -> Result<Option<&'a [u8]>, Failure> {
+    let negative = |_| {
+        Failure::invalid(format!(
+            "{after_name} is {after_us}; it must not be negative"
+        ))
+    };
+    let after_us = u64::try_from(after_us).map_err(negative)?;
+
+    match (time(at_us, at_name)?, after_us) {
+        (None, 0) => Ok(None),
+        (None, _) => Ok(Some(decimal(AFTER_NOW, after_us, text))),
+        (Some(at_us), 0) => Ok(Some(decimal(b"", at_us, text))),
+        (Some(_), _) => Err(Failure::invalid(format!(
+            "a message has {at_name} or {after_name}, not both"
+        ))),
+    }
+}
+
+/// Writes a prefix and a number at the end of `digits`, and returns that part.
+fn decimal<'a>(prefix: &[u8], mut number: u64, digits: &'a mut [u8; TIME_BYTES_MAX]) -> &'a [u8] {
+    let mut first = TIME_BYTES_MAX;
     for digit in digits.iter_mut().rev() {
         *digit = b'0' + u8::try_from(number % 10).unwrap_or_default();
         number /= 10;
@@ -266,7 +295,10 @@ fn decimal(mut number: u64, digits: &mut [u8; DIGITS_MAX]) -> &[u8] {
             break;
         }
     }
-    digits.split_at(first).1
+
+    let text = digits.split_at_mut(first - prefix.len()).1;
+    text.split_at_mut(prefix.len()).0.copy_from_slice(prefix);
+    text
 }
 
 /// # Safety
@@ -278,9 +310,11 @@ unsafe fn with_headers<T>(
 ) -> Result<T, Failure> {
     // SAFETY: guaranteed by the caller.
     let headers = unsafe { given_headers(message) }?;
-    let (mut expires, mut due) = ([0; DIGITS_MAX], [0; DIGITS_MAX]);
-    let expires = time(message.expires_at_us, "expires_at_us")?.map(|at| decimal(at, &mut expires));
-    let due = time(message.deliver_at_us, "deliver_at_us")?.map(|at| decimal(at, &mut due));
+    let (mut expires, mut due) = ([0; TIME_BYTES_MAX], [0; TIME_BYTES_MAX]);
+    let expires_at = (message.expires_at_us, "expires_at_us");
+    let expires = header_time(expires_at, (message.ttl_us, "ttl_us"), &mut expires)?;
+    let deliver_at = (message.deliver_at_us, "deliver_at_us");
+    let due = header_time(deliver_at, (message.delay_us, "delay_us"), &mut due)?;
     let times = [(EXPIRES_HEADER, expires), (DELIVER_AT_HEADER, due)];
     let times = || times.into_iter().filter(|(_, value)| value.is_some());
     let len = headers.len() + times().count();
@@ -349,6 +383,8 @@ mod tests {
             reserved: 0,
             expires_at_us: 0,
             deliver_at_us: 0,
+            ttl_us: 0,
+            delay_us: 0,
         }
     }
 

@@ -70,8 +70,8 @@ pub unsafe extern "C" fn quorate_requester_open(
 
 /// Publishes a request to `topic` and returns its reply as a batch of one record. Free the batch
 /// with `quorate_batch_free`. The request expires with the time limit, unless the message has
-/// `expires_at_us`. Waits for the reply. `client.request_timeout_ms` limits each request, also with
-/// a longer `timeout_ms`. Call it from any thread, but not from a callback.
+/// an expiry of its own. Waits for the reply. The time limit is `timeout_ms`, or with -1
+/// `client.request_timeout_ms`. Call it from any thread, but not from a callback.
 ///
 /// Errors, with `*out` NULL: those of `quorate_publish`. `QUORATE_E_WAIT_TIMEOUT`, or
 /// `QUORATE_E_TIMEOUT` with `timeout_ms` -1: no reply has arrived; the request may have been

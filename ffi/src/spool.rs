@@ -98,7 +98,8 @@ pub unsafe extern "C" fn quorate_spool_open(
 /// Writes `count` messages to the disk: all of them, or none if the call fails. They share one
 /// flush, and get consecutive numbers from `*first` on; `first` may be NULL. `timeout_ms` limits
 /// only the wait for room in a full spool.
-/// Waits for the disk. Call it from any thread.
+/// Waits for the disk. Call it from any thread. Calls that overlap, also deferred ones, have no
+/// promised order: pass messages whose order matters in one call, or wait for each.
 ///
 /// Errors: `QUORATE_E_SPOOL_FULL`. `QUORATE_E_BATCH_TOO_LARGE`: the messages take more than half of
 /// "spool.bytes_max", or 64 MiB. `QUORATE_E_SPOOL_FILES`: the disk has failed; if

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use quorate::{ErrorCode, Position, Record, Start};
+use quorate::{Client, ErrorCode, Position, Record, Start};
 use tokio::sync::{Mutex, watch};
 
 use crate::any_subscription::AnySubscription;
@@ -25,6 +25,7 @@ pub(crate) struct TopicReader {
 
 #[derive(Debug)]
 struct ReaderState {
+    client: Client,
     subscription: AnySubscription,
     /// An item that was taken only to find out whether records are available.
     ahead: Option<Lookahead>,
@@ -72,7 +73,10 @@ impl ReaderState {
                 Ok(Vec::new())
             }
             Some(Lookahead::Record(first)) => {
-                let mut records = vec![*first];
+                let Some(first) = self.client.unless_expired(*first) else {
+                    return self.subscription.next_batch(max).await;
+                };
+                let mut records = vec![first];
                 self.take_more(&mut records, max);
                 Ok(records)
             }
@@ -131,12 +135,13 @@ impl Drop for WaitingSeek<'_> {
 }
 
 impl TopicReader {
-    pub(crate) fn new(subscription: AnySubscription) -> Self {
+    pub(crate) fn new(client: Client, subscription: AnySubscription) -> Self {
         Self {
             has_position: matches!(subscription, AnySubscription::Topic(_)),
             seeks: watch::Sender::new(0),
             lag: AtomicU64::new(subscription.lag()),
             state: Mutex::new(ReaderState {
+                client,
                 subscription,
                 ahead: None,
                 fatal_error: None,

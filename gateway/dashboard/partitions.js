@@ -67,6 +67,7 @@ function Settings({ topic }) {
     ["Ack level", topic.ack],
     ["Deduplication window", `${duration(topic.dedup_window_ms / 1000)}${topic.dedup_ids_max < 0xffffffff ? `, at most ${count(topic.dedup_ids_max)} ids` : ""}`],
     ["Largest message", bytes(topic.record_bytes_max)],
+    ["Publishers", topic.store_publisher ? "stored with each message" : "not stored"],
     ["Id", html`<code>${topic.id}</code>`],
   ];
   return html`<dl class="settings">${settings.map(([name, value]) => html`

@@ -26,7 +26,7 @@ function lowerCaseTexts(record) {
   const headers = Object.entries(record.headers ?? {}).flat(2);
   const binary = [record.key_base64, record.value_base64, ...headers.map((part) => part?.base64)];
   const all = [
-    ...[record.key, record.value, record.id, ...headers].filter((part) => typeof part === "string"),
+    ...[record.key, record.value, record.id, record.publisher, ...headers].filter((part) => typeof part === "string"),
     ...binary.filter(Boolean).map((base64) => new TextDecoder().decode(decode(base64))),
   ];
   return all.map((text) => text.toLowerCase());
@@ -79,6 +79,7 @@ function Details({ record }) {
     ["Time", record.timestamp],
     ["Key", key.binary ? hexDump(key.binary) : key.text],
     ["Id", record.id],
+    ["Publisher", record.publisher],
     ["Served by", record.broker],
     ...Object.entries(record.headers ?? {}).map(([name, value]) => [name, header(value)]),
   ];

@@ -18,7 +18,7 @@ use crate::clients::publication::Publication;
 use crate::clients::publish_backlog::{PublishBacklog, PublishTurn};
 use crate::clients::queue_members::QueueMembers;
 use crate::clients::totals_cache::{Totals, TotalsCache};
-use crate::clock::GatewayClock;
+use crate::clock::{ClusterTime, GatewayClock};
 use crate::config::Limits;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::host::{AccessChange, Caller, Host, JwtClaims};
@@ -134,6 +134,10 @@ impl App {
 
     pub(crate) fn clock(&self) -> GatewayClock {
         self.shared.clock
+    }
+
+    pub(crate) fn cluster_time(&self) -> ClusterTime {
+        ClusterTime::of(self.unrestricted_client())
     }
 
     /// Spawns tasks that outlive a request. They must end when [`Self::stop`] is cancelled.

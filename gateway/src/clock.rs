@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate::Client;
+
 /// The clocks of one gateway.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GatewayClock {
@@ -33,4 +35,28 @@ impl GatewayClock {
 pub(crate) fn unix_time() -> Duration {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap_or_default()
+}
+
+/// The cluster's clock, which callers are told. That of this host may be wrong.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClusterTime {
+    read: SystemTime,
+    since: GatewayClock,
+}
+
+impl ClusterTime {
+    pub(crate) fn of(client: &Client) -> Self {
+        Self {
+            read: client.cluster_time(),
+            since: GatewayClock::start(),
+        }
+    }
+
+    pub(crate) fn now(&self) -> SystemTime {
+        self.read + self.since.monotonic()
+    }
+
+    pub(crate) fn since_epoch(&self) -> Duration {
+        self.now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
 }

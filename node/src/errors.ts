@@ -108,9 +108,8 @@ export function unknownFieldIn(detail: string): string | undefined {
 }
 
 export function fromProblem({ status, code, detail, retryable, outcome = 'unknown', retry_after_ms }: Problem): QuorateError {
-  // Every gateway since 0.9 knows the fields that this package needs.
   const field = status === 400 ? unknownFieldIn(detail) : undefined;
-  if (field) return new UnusableGateway(`the gateway lacks \`${field}\`, so it is older than version 0.9; upgrade the brokers`, { code, outcome });
+  if (field) return new UnusableGateway(`the gateway lacks \`${field}\`, so it is older than this client; upgrade the brokers`, { code, outcome });
 
   // These also stand for the end of one gateway, which the others survive.
   retryable ||= status === 503 || status === 504;

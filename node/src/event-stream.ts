@@ -1,5 +1,6 @@
 // One connection of a subscription, as server-sent events.
 
+import { ClusterClock } from './cluster-clock.js';
 import { fromProblem, type Problem, type QuorateError } from './errors.js';
 import type { Feed, FeedEvent, Gap, Wanted } from './feed.js';
 import type { Send } from './gateways.js';
@@ -8,7 +9,7 @@ import { pathOf } from './options.js';
 import { type Binary, concat, toBinary, toText } from './platform.js';
 import type { WireRecord } from './records.js';
 
-const [LINE_FEED, DATA, EVENT, ID] = [...toBinary('\ndei')] as [number, number, number, number];
+const [LINE_FEED, DATA, EVENT, ID, COMMENT] = [...toBinary('\ndei:')] as [number, number, number, number, number];
 
 export async function openStream({ topic, from, partition, after }: Wanted, send: Send): Promise<Feed> {
   // Without `from`, a gateway before version 0.10 resumes only the partitions in the id.
@@ -17,7 +18,8 @@ export async function openStream({ topic, from, partition, after }: Wanted, send
   const headers = { accept: 'text/event-stream', ...(after ? { 'last-event-id': after } : {}) };
 
   const response = await send({ method: 'GET', path, headers, isStream: true });
-  return { events: parse(response), endOnAbort: (signal) => endOnAbort(signal, response) };
+  const clock = new ClusterClock();
+  return { events: parse(response, clock), clock, endOnAbort: (signal) => endOnAbort(signal, response) };
 }
 
 function eventOf(position: string, name: string | undefined, data: string | undefined): FeedEvent {
@@ -30,7 +32,7 @@ function eventOf(position: string, name: string | undefined, data: string | unde
  * The server-sent events that have an id, as they arrive together. Throws when the stream fails or
  * ends. Each field is decoded by itself: a slice of a string would keep all of it in memory.
  */
-async function* parse(response: Reply): AsyncGenerator<FeedEvent[], void> {
+async function* parse(response: Reply, clock: ClusterClock): AsyncGenerator<FeedEvent[], void> {
   let parts: Binary[] = [];
   let id: string | undefined, event: string | undefined, data: string | undefined;
   for await (const chunk of chunks<Binary>(response)) {
@@ -47,6 +49,7 @@ async function* parse(response: Reply): AsyncGenerator<FeedEvent[], void> {
       if (letter === DATA) data = toText(bytes, start + 'data: '.length, end);
       else if (letter === ID) id = toText(bytes, start + 'id: '.length, end);
       else if (letter === EVENT) event = toText(bytes, start + 'event: '.length, end);
+      else if (letter === COMMENT) clock.observe(Number(toText(bytes, start + ': '.length, end)));
       else if (letter === LINE_FEED) {
         if (event === 'failed' && data) failure = fromProblem(JSON.parse(data) as Problem);
         else if (id !== undefined) events.push(eventOf(id, event, data));

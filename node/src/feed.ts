@@ -1,5 +1,6 @@
 // What a subscription needs from one of its connections, whatever carries it.
 
+import type { ClusterClock } from './cluster-clock.js';
 import type { WireRecord } from './records.js';
 
 export interface Wanted {
@@ -30,5 +31,6 @@ export interface FeedEvent {
 export interface Feed {
   /** The events that arrive together. Throws when the connection fails or ends. */
   events: AsyncGenerator<FeedEvent[], void>;
+  clock: ClusterClock;
   endOnAbort(signal: AbortSignal): void;
 }

@@ -1,9 +1,11 @@
 import { onAbort } from './aborts.js';
 import { type Answer, Attempts, type Delivery, placeOf } from './attempts.js';
+import { ClusterClock } from './cluster-clock.js';
 import { QuorateError, textOf } from './errors.js';
 import { onExit } from './exits.js';
 import type { Gateways } from './gateways.js';
 import type { HandlerStarts } from './handler-starts.js';
+import { Pauses } from './pauses.js';
 import { type ErrorMessage, errorOfMessage } from './socket-messages.js';
 import { TakenJob } from './taken-job.js';
 import { goesBack, inPartitionOrder, partitionOf, WaitingJobs } from './waiting-jobs.js';
@@ -21,11 +23,12 @@ export interface Work {
 }
 
 type Inherited = { name: string; value: string; ignored_because?: string };
-export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number; member?: string };
+export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number; member?: string; ts: string };
 type Notice = { type: 'info'; msg: 'gap' | 'draining'; topic: string; partition: number; from: number; to: number; reason: string };
+type Pong = { type: 'pong'; ts: string };
 type Loss = { type: 'info'; msg: 'lost'; receipt: string };
 type Recall = { type: 'info'; msg: 'recalled'; topic: string; partition: number };
-export type SocketMessage = (Delivery | ErrorMessage | Confirmation | Notice | Loss | Recall) & { request_id?: string };
+export type SocketMessage = (Delivery | ErrorMessage | Confirmation | Pong | Notice | Loss | Recall) & { request_id?: string };
 
 /** A WebSocket on which the gateway has confirmed the join. */
 export interface Connection {
@@ -55,8 +58,6 @@ const TOKEN_CHECK_MS = 500;
 const SESSION_MS = 10_000;
 /** How often a member checks that its gateway answers. */
 const SILENCE_CHECK_MS = 1_000;
-/** The gateway ends a connection whose pong takes longer. */
-const BLOCKED_MAX_MS = 30_000;
 /** The jobs that wait for their handlers are extended so often within their time limit. */
 const EXTENSIONS_PER_LIMIT = 20;
 /** Jobs that are still arriving are extended so often within their time limit. */
@@ -109,8 +110,10 @@ export class Member {
     const size = this.#unconfirmedAnswers + this.#unsentAcks.length;
     if (size > 0) this.gateways.warnAtExit(`group ${this.work.group}: the process exits, and ${unconfirmed(size)}`);
   });
-  #loopRanAt = performance.now();
-  readonly #loopCheck = setInterval(() => this.#checkLoop(), SILENCE_CHECK_MS).unref();
+  readonly #pauses = new Pauses((message) => this.#warn(message));
+  /** After a pause, no job starts until the gateway has replied to this request. */
+  #waking: (PromiseWithResolvers<void> & { id: string }) | undefined;
+  #clock = new ClusterClock();
 
   constructor(
     private readonly gateways: Gateways,
@@ -145,6 +148,8 @@ export class Member {
     clearTimeout(this.#leaseTimer);
     this.#connection = connection;
     this.#sentToken = connection.token;
+    this.#clock = new ClusterClock();
+    this.#clock.observe(Date.parse(connection.reply.ts));
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing() : undefined;
     const leaseMs = connection.reply.lease_ms;
     this.#waiting.isPartitioned = leaseMs === undefined;
@@ -198,15 +203,6 @@ export class Member {
     return setInterval(look, this.limitMs / ARRIVAL_CHECKS_PER_LIMIT).unref();
   }
 
-  #checkLoop(): void {
-    const blockedMs = performance.now() - this.#loopRanAt;
-    this.#loopRanAt += blockedMs;
-    if (blockedMs <= BLOCKED_MAX_MS + SILENCE_CHECK_MS) return;
-
-    const risk = `after ${BLOCKED_MAX_MS / 1000} s the gateway may end the connection, and jobs run again`;
-    this.#warn(`the event loop was blocked for ${Math.floor(blockedMs / 1000)} s; ${risk}; move such work to a worker thread`);
-  }
-
   async #disconnect(leaseMs: number | undefined): Promise<void> {
     this.#connection = undefined;
     this.#hasSentStop = false;
@@ -226,6 +222,7 @@ export class Member {
   #abortJobs(): void {
     this.#waiting.clear();
     for (const { job } of this.#running.values()) job.lose();
+    this.#endWaking();
   }
 
   /** Waits for the handlers, so that no job runs beside its own repetition. */
@@ -248,7 +245,7 @@ export class Member {
     await this.abandonJobs();
     this.#unwatch?.();
     this.#unwatchExit();
-    clearInterval(this.#loopCheck);
+    this.#pauses.close();
     clearTimeout(this.#stopTimer);
     clearTimeout(this.#waitTimer);
   }
@@ -268,6 +265,8 @@ export class Member {
 
   #receive(message: SocketMessage): void {
     const { request_id: id } = message;
+    if (message.type === 'ack' || message.type === 'pong') this.#clock.observe(Date.parse(message.ts));
+
     if (message.type === 'event') {
       this.#waiting.add(message);
     } else if (message.type === 'info' && message.msg === 'lost') {
@@ -297,6 +296,7 @@ export class Member {
       const answers = this.#unconfirmed.get(id) ?? 0;
       if (message.type === 'error' && this.#isStopping) this.lostAtStop += answers;
       this.#requests.delete(id);
+      if (id === this.#waking?.id) this.#endWaking();
       this.#unconfirmedAnswers -= answers;
       if (this.#unconfirmed.delete(id)) this.#confirmedAt = performance.now();
 
@@ -334,6 +334,7 @@ export class Member {
     }
 
     this.#sendAcks();
+    this.#endWaking();
     if (this.#running.size > 0) {
       if (!this.#connection) return;
       // Otherwise each answer would bring another job.
@@ -405,19 +406,21 @@ export class Member {
 
   #run(deliveries: Delivery[], turn: Promise<void>): void {
     const jobs = deliveries.map((delivery) => new TakenJob(delivery));
-    const [first, ...others] = jobs;
+    const [first] = jobs;
     if (!first) return;
 
     const partition = partitionOf(first.delivery);
     if (this.#waiting.isPartitioned) this.#busyPartitions.add(partition);
 
     const handled = turn.then(async () => {
+      this.#wakeIfPaused();
+      if (this.#waking) await this.#waking.promise;
       this.#extendUnstarted();
       for (const { receipt } of deliveries) this.#unstarted.delete(receipt);
 
       const isCancelled = this.#isStopping || jobs.some(({ isLost }) => isLost);
       const returned = (): Answer[] => deliveries.map((delivery) => ({ delivery, kind: 'requeue' }));
-      this.#answer(isCancelled ? returned() : await this.work.attempt(this.#attempts, [first, ...others]));
+      this.#answer(isCancelled ? returned() : await this.#attempt(jobs));
 
       this.#hasBacklog = this.#running.size + this.#waiting.length >= this.work.slots;
       for (const { receipt } of deliveries) this.#running.delete(receipt);
@@ -428,6 +431,39 @@ export class Member {
       if (this.limitMs > 0) this.#unstarted.add(job.delivery.receipt);
       this.#running.set(job.delivery.receipt, { job, handled });
     }
+  }
+
+  /** A job that has expired here is done, or is a tombstone, as it would be in the gateway. */
+  async #attempt(jobs: TakenJob[]): Promise<Answer[]> {
+    const live = jobs.filter(({ delivery }) => {
+      if (!this.#clock.hasExpired(delivery)) return true;
+      delivery.message = { id: delivery.message.id };
+      return delivery.tombstone_at_expiry;
+    });
+
+    const [first, ...others] = live;
+    const answers = first ? await this.work.attempt(this.#attempts, [first, ...others]) : [];
+    if (live.length === jobs.length) return answers;
+
+    const given = new Map(answers.map((answer) => [answer.delivery, answer]));
+    return jobs.map(({ delivery }) => given.get(delivery) ?? { delivery, kind: 'ack' });
+  }
+
+  /**
+   * Another member may have taken the jobs that were received before a pause, or during it. The
+   * gateway reports that before it replies to a later request.
+   */
+  #wakeIfPaused(): void {
+    if (!this.#pauses.take() || this.#isStopping) return;
+
+    const id = `wake-${++this.#lastRequest}`;
+    this.#waking = { ...(this.#waking ?? Promise.withResolvers()), id };
+    this.#request(id, { type: 'ping' });
+  }
+
+  #endWaking(): void {
+    this.#waking?.resolve();
+    this.#waking = undefined;
   }
 
   /** The time that a job waits for other handlers must not add up to its own limit. */

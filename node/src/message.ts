@@ -38,6 +38,7 @@ interface WireMessage {
   headers?: WireHeaders;
   partition?: number;
   ttl_ms?: number;
+  delay_ms?: number;
   expect_end?: number;
 }
 type WireHeader = string | { base64: string } | null;
@@ -98,25 +99,14 @@ export function encode(message: Message, expectEnd?: number, trace?: Trace): Enc
     (wire.headers ??= {})['content-type'] = ['application/json'];
   }
   if (ttlMs !== undefined && ttlMs !== null) wire.ttl_ms = wholeMs('ttlMs', ttlMs);
-  if (delayMs !== undefined && delayMs !== null) addDelay(wire, wholeDelayMs(delayMs));
+  if (delayMs !== undefined && delayMs !== null) wire.delay_ms = wholeDelayMs(delayMs);
+  if ((wire.ttl_ms ?? Infinity) <= (wire.delay_ms ?? -1)) throw new RangeError('the message would expire before it is due; set `ttlMs` above `delayMs`');
   if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), UINT32);
   if (expectEnd !== undefined) wire.expect_end = expectEnd;
   trace?.(wire.id, (wire.headers ??= {}));
   // A header without values is not stored, but keeps the gateway from copying that of the request.
   if (!REMOVES_TRACE) wire.headers = { traceparent: [], ...wire.headers };
   return { id: wire.id, json: JSON.stringify(wire) };
-}
-
-function addDelay(wire: WireMessage, delayMs: number): void {
-  const headers = (wire.headers ??= {});
-  const dueMicros = (Date.now() + delayMs) * 1000;
-  headers['quorate-deliver-at'] = [String(dueMicros)];
-
-  // The headers of a job bring its expiry along, unless `ttlMs` replaces that.
-  const expiresFirst = wire.ttl_ms === undefined ? Number(headers['quorate-expires']?.[0]) <= dueMicros : wire.ttl_ms <= delayMs;
-  if (expiresFirst) {
-    throw new RangeError('the message would expire before it is due; set `ttlMs` above `delayMs`, or remove the header quorate-expires');
-  }
 }
 
 /** The partition that the gateway gives a message, in a topic with so many. */

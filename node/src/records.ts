@@ -20,6 +20,9 @@ export interface WireRecord {
   value?: string | null;
   value_base64?: string;
   headers?: WireHeaders;
+  publisher?: string;
+  /** Otherwise it is left out once it has expired. */
+  tombstone_at_expiry?: boolean;
 }
 
 /** A message that is stored in a partition. */
@@ -35,6 +38,8 @@ export class StoredRecord {
   readonly value: Binary | null;
   /** A value is a string if it is UTF-8. */
   readonly headers: RecordHeaders<string | Binary>;
+  /** Who has published it, as the leader has verified it. Null unless the topic had `store_publisher` then. */
+  readonly publisher: string | null;
 
   constructor(wire: WireRecord) {
     this.topic = wire.topic;
@@ -45,6 +50,7 @@ export class StoredRecord {
     this.key = decode(wire.key, wire.key_base64);
     this.value = decode(wire.value, wire.value_base64);
     this.headers = decodeHeaders(wire.headers ?? {});
+    this.publisher = wire.publisher ?? null;
   }
 
   /** The value as UTF-8. Empty for a tombstone. */

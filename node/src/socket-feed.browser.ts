@@ -1,6 +1,7 @@
 // The events of one subscription on a shared WebSocket, until its loop takes them.
 
 import { onAbort } from './aborts.js';
+import { ClusterClock } from './cluster-clock.js';
 import type { Feed, FeedEvent, Gap } from './feed.js';
 import { type RecordEvent, wireOf } from './socket-messages.js';
 
@@ -9,8 +10,8 @@ const WAITING_CHARACTERS_MAX = 2_000_000;
 
 export type SubscriptionMessage =
   | RecordEvent
-  | { type: 'ack'; position: string }
-  | { type: 'info'; msg: 'caught_up'; position: string }
+  | { type: 'ack'; position: string; ts: string }
+  | { type: 'info'; msg: 'caught_up'; position: string; ts: string }
   | ({ type: 'info'; msg: 'gap' } & Gap);
 
 /** What a feed asks of its socket. */
@@ -23,6 +24,7 @@ export interface FeedControl {
 
 export class SocketFeed implements Feed {
   readonly events = this.#read();
+  readonly clock = new ClusterClock();
   #waiting: FeedEvent[] = [];
   #characters = 0;
   #isPaused = false;
@@ -45,6 +47,7 @@ export class SocketFeed implements Feed {
       this.#advance(message.partition, message.offset + 1);
       this.#waiting.push({ position: this.#position, record: wireOf(message) });
     } else if ('position' in message) {
+      this.clock.observe(Date.parse(message.ts));
       const [topic = '', ...entries] = message.position.split(',');
       this.#topic = topic;
       this.#next = new Map(entries.map((entry) => entry.split(':').map(Number) as [number, number]));

@@ -13,8 +13,9 @@ export type RecordEvent = Omit<WireRecord, 'id' | 'timestamp'> & {
 export type ErrorMessage = { type: 'error'; error: { code: string; message: string }; qrt: string; retryable: boolean; outcome: Outcome };
 
 export function wireOf(event: RecordEvent): WireRecord {
-  const { topic, partition, offset, key, key_base64, headers, ts, message } = event;
-  return { topic, partition, offset, key, key_base64, headers, id: message.id, timestamp: ts, value: message.payload, value_base64: message.payload_base64 };
+  const { topic, partition, offset, key, key_base64, headers, publisher, tombstone_at_expiry, ts, message } = event;
+  const { id, payload: value, payload_base64: value_base64 } = message;
+  return { topic, partition, offset, key, key_base64, headers, publisher, tombstone_at_expiry, id, timestamp: ts, value, value_base64 };
 }
 
 export function errorOfMessage({ error, qrt: code, retryable, outcome }: ErrorMessage): QuorateError {

@@ -121,7 +121,8 @@ async function* read(
               hasCaughtUp = true;
               onCaughtUp?.();
             }
-            if (record) yield new PositionedRecord(record, position);
+            if (record && !feed.clock.hasExpired(record)) yield new PositionedRecord(record, position);
+            else if (record?.tombstone_at_expiry) yield new PositionedRecord({ ...record, value: null, value_base64: undefined }, position);
             if (!gap) continue;
             if (!onGap) throw new GapError(gap, position);
             onGap(new GapError(gap, position));

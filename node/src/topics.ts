@@ -22,6 +22,8 @@ export interface TopicSettings {
   segment_age_ms?: number | string;
   dedup_window_ms?: number | string;
   dedup_ids_max?: number | 'none';
+  /** Whether each record names its `publisher`. */
+  store_publisher?: boolean;
 }
 
 export interface CreatedTopic {

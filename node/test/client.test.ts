@@ -500,6 +500,7 @@ test('headers may be pairs, and forwarded ones replace none of the client', asyn
   const headers = (await take(4, client.subscribe('paired', { from: 'earliest' }))).map(({ headers }) => headers);
   assert.deepEqual(Object.values(headers.pop() ?? {}).map((time) => Number(time) > Date.now() * 1000), [true, true]);
   assert.deepEqual(headers, [{ a: 'b' }, { a: 'b' }, { a: ['b', null] }]);
+  await assert.rejects(client.publish('paired', { value: '', headers: forwarded, delayMs: 1e6 }), /expires before it is due/);
 });
 
 test('unknown option gives one warning, and a failing onWarning ends nothing', async () => {
@@ -923,7 +924,6 @@ test('message that would be lost is refused, and not sent', async (t) => {
   const mistakes: [object, RegExp][] = [
     [{ delayMs: fiftyYearsMs + 1 }, /more than fifty years/],
     [{ delayMs: 2, ttlMs: 2 }, /would expire before it is due/],
-    [{ delayMs: 1_000, headers: { 'quorate-expires': `${Date.now()}000` } }, /would expire before it is due/],
     [{ id: messageId('') }, /that of the empty name/],
   ];
 
@@ -1085,7 +1085,7 @@ test('old gateway is named, and a throttled answer is repeated', async (t) => {
   const refusal = (code: string, message: string): object => ({ type: 'error', error: { code, message } });
   const [old, limited] = [await standIn(t, () => 0), await standIn(t, () => 0)];
   old.server.on('upgrade', (_, socket) => serveSocket(socket, [refusal('BAD_REQUEST', 'unknown field `name`')]));
-  await assert.rejects(connect({ gateways: [old.url] }).run('g', ['t'], () => 0), /older than version 0.9; upgrade the brokers/);
+  await assert.rejects(connect({ gateways: [old.url] }).run('g', ['t'], () => 0), /older than this client; upgrade the brokers/);
   const replies = [refusal('THROTTLED', 'too many requests'), { type: 'ack' }];
   limited.server.on('upgrade', (_, socket) =>
     serveSocket(socket, [{ type: 'ack' }, JOB], (write) => write({ ...replies.shift(), request_id: '1' })),
@@ -1103,7 +1103,7 @@ test('old gateway is named by a request over HTTP', async (t) => {
 
   const publishing = connect({ gateways: [url] }).publishAtomic('t', [{ value: '' }]);
 
-  await assert.rejects(publishing, { message: /older than version 0.9/, outcome: 'not_applied' });
+  await assert.rejects(publishing, { message: /older than this client/, outcome: 'not_applied' });
 });
 
 test('atomic batch is stored whole or not at all', async () => {

@@ -130,7 +130,7 @@ impl GroupSettings {
                     }
                 }
             }
-            "from" => self.from = parse_start(value).map_err(refused)?,
+            "from" => self.from = GroupStart::parse(value).map_err(refused)?,
             "retry_attempts_max" => {
                 self.retry_attempts_max = number(value, 0, ATTEMPTS_MAX).map_err(refused)?;
             }
@@ -248,21 +248,26 @@ impl fmt::Display for GroupStart {
     }
 }
 
-/// A start in its text form; a time is in microseconds since the Unix epoch, as in
-/// `time:1700000000000000us`.
-fn parse_start(value: &str) -> Result<GroupStart, String> {
-    match value {
-        "earliest" => return Ok(GroupStart::Earliest),
-        "latest" => return Ok(GroupStart::Latest),
-        _ => {}
+impl GroupStart {
+    /// A start in its text form; a time is in microseconds since the Unix epoch, as in
+    /// `time:1700000000000000us`.
+    ///
+    /// # Errors
+    /// The text is none of these.
+    pub fn parse(value: &str) -> Result<Self, String> {
+        match value {
+            "earliest" => return Ok(Self::Earliest),
+            "latest" => return Ok(Self::Latest),
+            _ => {}
+        }
+        let micros = value
+            .strip_prefix("time:")
+            .and_then(|time| time.strip_suffix("us"));
+        let micros = micros.and_then(|micros| micros.parse().ok());
+        micros.map(Self::Time).ok_or_else(|| {
+            format!("`{value}` is not a start of a group: use `earliest`, `latest` or `time:T`")
+        })
     }
-    let micros = value
-        .strip_prefix("time:")
-        .and_then(|time| time.strip_suffix("us"));
-    let micros = micros.and_then(|micros| micros.parse().ok());
-    micros.map(GroupStart::Time).ok_or_else(|| {
-        format!("`{value}` is not a start of a group: use `earliest`, `latest` or `time:T`")
-    })
 }
 
 fn flag(value: &str) -> Result<bool, String> {

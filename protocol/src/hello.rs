@@ -36,6 +36,13 @@ pub const FEATURE_CERTIFICATES: u64 = 1;
 /// [`ClusterIdentity`].
 pub const FEATURE_CLUSTER_ID: u64 = 32;
 
+/// The bit in `features` of a client that reads batches with a publisher.
+pub const FEATURE_PUBLISHERS: u64 = 1 << 17;
+
+/// The bit in `features` of a client that wants the cluster's time with each Pong of the control
+/// stream, in a [`TimeMark`](crate::TimeMark).
+pub const FEATURE_TIME: u64 = 1 << 18;
+
 /// The longest batch that may be sent before its stream is accepted. Until then it waits in QUIC's
 /// window, where the broker does not count its memory.
 pub const FIRST_BATCH_BYTES_MAX: usize = 8_000;

@@ -134,8 +134,8 @@ pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionEr
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, FEATURE_LEVELS,
-    FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject, LEVEL_MIN, OLDEST_RELEASE,
-    PROTOCOL_VERSION, REQUIRED_FEATURES,
+    FEATURE_PUBLISHERS, FEATURE_TIME, FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject,
+    LEVEL_MIN, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
@@ -194,17 +194,17 @@ pub use spelling::{edit_distance, similar_names};
 pub use spool::{FindSpool, SpoolFound, SpoolPosition};
 pub use stream::{
     COMPACTED_KEY_BYTES_MAX, DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, EndPosition,
-    FindNewest, NEWEST_BYTES_MAX, NewestFound, NewestParams, ProduceParams, ReadParams, SlowPolicy,
-    Start, StartPosition, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
-    TakeoverParams, UnknownPosition, Until,
+    FindNewest, NEWEST_BYTES_MAX, NewestFound, NewestParams, ORIGINAL_PUBLISHER_HEADER,
+    ProduceParams, ReadParams, SlowPolicy, Start, StartPosition, StreamAccept, StreamOpen,
+    StreamReject, StreamType, SubscribeParams, TakeoverParams, UnknownPosition, Until,
 };
 pub use subscribe::{
     Audience, Compaction, CreditGrant, End, Gap, GapReason, MarkTimes, Progress, ReadEnd, TimeMark,
     records_header,
 };
 pub use tagged_reply::{
-    GroupUses, OmittedTopic, StartingBrokers, StatusNotes, TaggedField, TaggedFields, TaggedReply,
-    TopicCensus, TopicOrigin,
+    GroupUses, OmittedTopic, PublisherTopics, StartingBrokers, StatusNotes, TaggedField,
+    TaggedFields, TaggedReply, TopicCensus, TopicOrigin,
 };
 pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
 pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};

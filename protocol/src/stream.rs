@@ -125,6 +125,9 @@ pub const DEAD_LETTER_HEADERS: [&str; 4] = [
     "quorate-why",
 ];
 
+/// The header of a dead letter, and of its redriven copy, with the publisher of the failed record.
+pub const ORIGINAL_PUBLISHER_HEADER: &str = "quorate-original-publisher";
+
 /// The longest key in a compacted topic.
 pub const COMPACTED_KEY_BYTES_MAX: usize = 1000;
 

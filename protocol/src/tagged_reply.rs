@@ -19,6 +19,7 @@ use crate::ids::{BrokerId, TopicId};
 use crate::jobs::JobRetries;
 use crate::message::{Body, DecodeError, Message, bodies, messages};
 use crate::quota::TopicQuotaList;
+use crate::topology::TopicSettings;
 
 /// The limit for the body and the values of the fields together. It is the limit of the body alone,
 /// which leaves enough of a frame for the rest of the reply.
@@ -86,6 +87,10 @@ impl TaggedField for GroupPauses {
     const TAG: u16 = 25;
 }
 
+impl TaggedField for PublisherTopics {
+    const TAG: u16 = 26;
+}
+
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedReply {
@@ -148,6 +153,22 @@ pub struct GroupUses {
     pub last_us: Bounded<Option<u64>, 1024>,
 }
 
+/// The topics of a reply that have the setting `store_publisher`. Absent if there is none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublisherTopics {
+    /// Their positions in the reply, from 0 and ascending.
+    pub positions: Bounded<u16, 10_000>,
+}
+
+impl PublisherTopics {
+    /// The field for a reply with these topics, if it needs one.
+    pub fn of<'a>(settings: impl IntoIterator<Item = &'a TopicSettings>) -> Option<Self> {
+        let storing = (0..).zip(settings).filter(|(_, one)| one.store_publisher);
+        let positions = Bounded::clipped(storing.map(|(position, _)| position));
+        (!positions.is_empty()).then_some(Self { positions })
+    }
+}
+
 /// A topic that access rules keep out of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OmittedTopic {
@@ -177,9 +198,9 @@ impl TaggedReply {
         Self { reply, fields }
     }
 
-    /// Adds a field, unless the frame is full. A receiver must work without any field, because an
-    /// older broker sends none.
-    pub fn add<F: TaggedField>(&mut self, field: &F) {
+    /// Adds a field, unless the frame is full, and returns whether it has. A receiver must work
+    /// without any field, because an older broker sends none.
+    pub fn add<F: TaggedField>(&mut self, field: &F) -> bool {
         let values = &mut self.fields.values;
         let lengths = values.iter().map(|(_, value)| value.as_bytes().len());
         let used = self.reply.body.as_bytes().len() + lengths.sum::<usize>();
@@ -188,7 +209,9 @@ impl TaggedReply {
         {
             let earlier = std::mem::take(values).into_iter();
             *values = Bounded::clipped(earlier.chain([(F::TAG, value)]));
+            return true;
         }
+        false
     }
 
     /// Encodes the frame: in version 1 if there are no fields. Version 2 is not critical, so that
@@ -224,6 +247,21 @@ impl TaggedFields {
             .map(|(_, value)| F::from_bytes(value.as_bytes()))
             .transpose()
     }
+
+    /// Completes the settings of the topics of a reply, which are given in its order.
+    ///
+    /// # Errors
+    /// As for [`Self::get`].
+    pub fn complete<'a>(
+        &self,
+        settings: impl IntoIterator<Item = &'a mut TopicSettings>,
+    ) -> Result<(), DecodeError> {
+        let PublisherTopics { positions } = self.get()?.unwrap_or_default();
+        for (position, one) in (0..).zip(settings) {
+            one.store_publisher = positions.binary_search(&position).is_ok();
+        }
+        Ok(())
+    }
 }
 
 impl TopicOrigin {
@@ -239,6 +277,7 @@ messages! {
 
 bodies! {
     GroupUses,
+    PublisherTopics,
     StartingBrokers,
     StatusNotes,
     TopicCensus,

@@ -40,6 +40,8 @@ pub enum SettingKind {
     Storage,
     /// A flush policy.
     Flush,
+    /// `true` or `false`.
+    Flag,
 }
 
 /// How a setting is changed in an existing topic.
@@ -60,7 +62,7 @@ pub enum SettingUpdate {
     },
 }
 
-/// The update of an integer field.
+/// The update of a field that is an integer or a flag.
 macro_rules! field {
     ($tag:literal, $field:ident) => {
         SettingUpdate::Field {
@@ -159,6 +161,13 @@ impl TopicSetting {
             about: "the largest record: 1 KiB to 8 MiB",
             update: field!(7, record_bytes_max),
         },
+        Self {
+            name: "store_publisher",
+            kind: SettingKind::Flag,
+            default: "false",
+            about: "each new record names the principal that has published it; clients of 0.9 cannot read such records",
+            update: field!(8, store_publisher),
+        },
     ];
 
     /// The setting with this name, which has no prefix `topic.`.
@@ -207,6 +216,7 @@ impl SettingKind {
             Self::Level => "one of quorum, leader, none",
             Self::Storage => "one of file, memory, compacted",
             Self::Flush => "batch, or an interval such as interval:100ms",
+            Self::Flag => "true or false",
         }
     }
 
@@ -221,6 +231,7 @@ impl SettingKind {
             (Self::Level, "quorum") => Some(AckLevel::QUORUM.get().into()),
             (Self::Level, "leader") => Some(AckLevel::LEADER.get().into()),
             (Self::Level, "none") => Some(AckLevel::NONE.get().into()),
+            (Self::Flag, _) => text.parse::<bool>().ok().map(u64::from),
             (Self::Level | Self::Storage | Self::Flush, _) => None,
         }
     }
@@ -294,7 +305,10 @@ creates. A number without a unit is in bytes, or in milliseconds if the name end
             let setting = TopicSetting::tagged(tag).unwrap();
             setting.apply(&mut settings, tag.into()).unwrap();
         }
+        let flag = TopicSetting::tagged(8).unwrap();
+        flag.apply(&mut settings, 1).unwrap();
         let expected = TopicSettings {
+            store_publisher: true,
             retention_bytes: 1,
             retention_time_ms: 2,
             ack: AckLevel::new(3),

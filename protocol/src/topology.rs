@@ -1,5 +1,7 @@
 //! Topics as clients see them: their partitions, leaders and settings.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::bounded::{Bounded, Text};
@@ -48,7 +50,7 @@ pub struct PartitionInfo {
 }
 
 /// The settings of a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicSettings {
     /// Maximum number of bytes stored per partition; 0 = no limit.
     pub retention_bytes: u64,
@@ -68,6 +70,31 @@ pub struct TopicSettings {
     pub segment_age_ms: u64,
     /// Maximum length of a record in bytes.
     pub record_bytes_max: u32,
+    /// Whether the leader stores the publisher with each batch. The layout of this struct is fixed,
+    /// so replies carry it in [`PublisherTopics`](crate::PublisherTopics).
+    #[serde(skip)]
+    pub store_publisher: bool,
+}
+
+/// Golden files have the fields that are encoded, so the other one is shown only if it is set.
+impl fmt::Debug for TopicSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("TopicSettings");
+        fields
+            .field("retention_bytes", &self.retention_bytes)
+            .field("retention_time_ms", &self.retention_time_ms)
+            .field("storage", &self.storage)
+            .field("flush_interval_us", &self.flush_interval_us)
+            .field("ack", &self.ack)
+            .field("dedup_window_ms", &self.dedup_window_ms)
+            .field("dedup_ids_max", &self.dedup_ids_max)
+            .field("segment_age_ms", &self.segment_age_ms)
+            .field("record_bytes_max", &self.record_bytes_max);
+        if self.store_publisher {
+            fields.field("store_publisher", &true);
+        }
+        fields.finish()
+    }
 }
 
 impl TopicSettings {
@@ -93,6 +120,7 @@ impl Default for TopicSettings {
             dedup_ids_max: Self::NO_DEDUP_CAP,
             segment_age_ms: 7 * 24 * 60 * 60 * 1000,
             record_bytes_max: 1024 * 1024,
+            store_publisher: false,
         }
     }
 }

@@ -250,3 +250,40 @@ def test_gap_is_reported_in_its_place(topic: str) -> None:
             await asyncio.wait_for(read_until_last(), 20)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("storage", ["durable", "compacted"])
+def test_record_expires_while_it_waits_for_the_program(
+    client: quorate.blocking.Client, topic: str, storage: str
+) -> None:
+    client.admin.create_topic(topic, storage=storage)
+    messages = [quorate.Message("first", "a"), quorate.Message("brief", "b", ttl=2)]
+    with client.producer(topic) as producer:
+        producer.send_many([*messages, quorate.Message("last", "c")])
+    rest = [None, b"last"] if storage == "compacted" else [b"last"]
+
+    async def main() -> None:
+        async with quorate.Client() as other:
+            loop, lists = [await other.subscribe(topic, start="earliest") for _ in range(2)]
+            blocking = client.subscribe(topic, start="earliest")
+            firsts = [await loop.next(), await lists.next(), blocking.next()]
+            assert [first and first.text() for first in firsts] == ["first"] * 3
+            await asyncio.sleep(2.1)
+
+            assert [(await loop.__anext__()).value for _ in rest] == rest
+            assert [next(blocking).value for _ in rest] == rest
+            assert (await lists.batches().__anext__())[0].value == rest[0]
+
+    asyncio.run(main())
+
+
+def test_record_has_its_publisher_and_the_time_of_its_producer(
+    client: quorate.blocking.Client, topic: str
+) -> None:
+    client.admin.create_topic(topic, store_publisher=True)
+    measured = datetime(2020, 1, 1, tzinfo=timezone.utc)
+    client.publish(topic, "7", headers={"publisher": "client/lathe"}, timestamp=measured)
+
+    with client.group(topic, [topic]) as group, next(iter(group)) as job:
+        for record in (job, *client.read(topic).page().records):
+            assert (record.publisher, record.producer_timestamp) == ("admin/admin", measured)

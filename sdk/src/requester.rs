@@ -246,7 +246,7 @@ impl Ask {
             requester, topic, ..
         } = self;
         let id = MessageId::new(random_id());
-        let now_us = requester.handle.core.clock.wall_micros();
+        let now_us = requester.handle.core.cluster_clock.micros();
         let message = expiring(without_request(self.message), now_us, self.timeout)
             .header_from(REPLY_TO, requester.reply_topic.as_bytes())
             .header_from(REQUEST, id.to_string());
@@ -286,7 +286,7 @@ impl Ask {
             let error = Error::new(ErrorCode::TIMEOUT, message);
             Err(error.with_unknown_outcome(
                 "the request may have been handled",
-                "check that a program answers requests in this topic: quorate topic describe",
+                "check that a program answers requests in this topic: quorate group list",
             ))
         });
         answered.map_err(|error| error.in_topic(&topic))

@@ -24,7 +24,7 @@ use crate::host::Host;
 use crate::network::Network;
 use crate::random::Random;
 use crate::socket::Socket;
-use crate::{clock, memory, trace};
+use crate::{memory, trace};
 
 pub(crate) const CLIENT_PORT: u16 = 4747;
 const PEER_PORT: u16 = 4748;
@@ -340,6 +340,7 @@ pub(crate) fn client_environment(
     network: &Arc<Network>,
     power: &Arc<Power>,
     address: IpAddr,
+    wall: fn() -> u64,
 ) -> quorate::Environment {
     let network = Arc::clone(network);
     let power = Arc::clone(power);
@@ -349,6 +350,6 @@ pub(crate) fn client_environment(
     quorate::Environment {
         sockets: Arc::new(bind),
         crypto: Arc::new(seeded_crypto()),
-        wall: Some(clock::wall_micros),
+        wall: Some(wall),
     }
 }

@@ -1,4 +1,4 @@
-//! Simulated time: one true clock, and the clock of each broker, which may be wrong.
+//! Simulated time: one true clock, and the clocks of brokers and clients, which may be wrong.
 //!
 //! Time advances in whole milliseconds, directly to the next event.
 
@@ -50,6 +50,13 @@ pub(crate) fn wall_micros() -> u64 {
     let now = micros(now());
     WALL_START_SECONDS * 1_000_000 + now
 }
+
+/// The wall clocks of the clients, which take turns: ten minutes ahead, behind, and right.
+pub(crate) const CLIENT_WALLS: [fn() -> u64; 3] = [
+    || wall_micros() + 600_000_000,
+    || wall_micros() - 600_000_000,
+    wall_micros,
+];
 
 /// The clock of one broker. Its wall clock may be wrong.
 #[derive(Clone, Debug, Default)]

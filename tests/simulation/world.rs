@@ -11,6 +11,7 @@ use quorate_broker::InitMode;
 
 use crate::broker::{BrokerHost, CLIENT_PORT, End, Files, Phase, client_environment};
 use crate::certificates::{Authority, Identity};
+use crate::clock::CLIENT_WALLS;
 use crate::clock::TICK;
 use crate::host::{Host, Slot};
 use crate::machines::{Machines, Order};
@@ -65,6 +66,7 @@ pub(crate) struct ClientHost {
     authority: PathBuf,
     servers: String,
     zone: &'static str,
+    wall: fn() -> u64,
 }
 
 impl ClientHost {
@@ -72,7 +74,7 @@ impl ClientHost {
     pub(crate) fn start(&mut self, network: &Arc<Network>) -> Connecting {
         let power = self.host.start();
         Connecting {
-            environment: client_environment(network, &power, self.host.address),
+            environment: client_environment(network, &power, self.host.address, self.wall),
             identity: self.identity.clone(),
             authority: self.authority.clone(),
             servers: self.servers.clone(),
@@ -182,6 +184,7 @@ impl World {
                 } else {
                     ""
                 },
+                wall: CLIENT_WALLS[usize::from(number) % CLIENT_WALLS.len()],
                 host,
             }
         };

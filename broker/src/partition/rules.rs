@@ -106,7 +106,7 @@ impl Rules {
 
     pub(crate) fn check(&self, draft: &DraftBatch) -> Result<(), Refusal> {
         self.check_batch(draft)?;
-        let before_records = (draft.len() - draft.payload().len()) as u64;
+        let before_records = (draft.sent_len() - draft.payload().len()) as u64;
         self.check_length(before_records + u64::from(draft.uncompressed_len()))?;
         check_encoding(draft)?;
         self.check_records(draft)
@@ -127,7 +127,7 @@ impl Rules {
                 "only brokers write control batches",
             ));
         }
-        self.check_length(draft.len() as u64)?;
+        self.check_length(draft.sent_len() as u64)?;
         let numbers_end = draft
             .base_sequence()
             .checked_add(u64::from(draft.record_count()));

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use quorate_broker::InitMode;
 use quorate_protocol::{
-    Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind, ClusterChanged,
-    ClusterStatus, ErrorCode, FEATURE_LEVELS, LEVEL_MIN, Op, PartitionId, Text,
+    AlterTopic, Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind,
+    ClusterChanged, ClusterStatus, ErrorCode, FEATURE_LEVELS, LEVEL_MIN, Op, PartitionId, Text,
+    TopicSettings,
 };
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::client::Client;
+use crate::client::{Client, create};
 
 const NEWEST: u16 = *FEATURE_LEVELS.end();
 
@@ -68,6 +69,28 @@ async fn finalize(client: &mut Client) -> Result<bool, (ErrorCode, String)> {
     }
     let changed = ClusterChanged::from_bytes(reply.body.as_bytes()).unwrap();
     Ok(changed.changed)
+}
+
+#[quorate_tests::test]
+async fn publishers_are_stored_only_after_the_upgrade_is_finalized() {
+    let upgrade = Upgrade::start().await;
+    let mut client = upgrade.client(1).await;
+    client.create_topic("orders").await;
+    let change = AlterTopic {
+        name: Text::clipped("orders"),
+        changes: Bounded::clipped([(Text::clipped("store_publisher"), Text::clipped("true"))]),
+        dry_run: false,
+    };
+    let creation = create("readings", 1, TopicSettings::default());
+
+    let replies = [
+        client.request(Op::ALTER_TOPIC, &change).await,
+        client.request(Op::CREATE_PUBLISHER_TOPIC, &creation).await,
+    ];
+
+    for reply in replies {
+        assert_eq!(reply.code, ErrorCode::FEATURE_NOT_FINALIZED);
+    }
 }
 
 #[quorate_tests::test]

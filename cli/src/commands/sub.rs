@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
     /// Share the topics with the other members of this consumer group, and continue where the group
     /// stopped. A new group begins at --from [default: earliest]
     #[arg(long, value_name = "NAME")]
-    #[arg(conflicts_with_all = ["until", "partitions", "only_key", "only_headers", "ordered_within"])]
+    #[arg(conflicts_with_all = ["until", "partitions", "only_key", "only_headers", "only_publisher", "ordered_within"])]
     group: Option<String>,
     /// First record: earliest, latest, offset:N, time:T, last:N, or a relative time such as -1h. T
     /// is a time such as 2026-01-31T12:00:00Z [default: latest]
@@ -63,6 +63,10 @@ pub(crate) struct Arguments {
     /// Print only records with this header; may be repeated, then a record must have all of them
     #[arg(long = "only-header", value_name = "NAME=VALUE", value_parser = values::pair)]
     only_headers: Vec<(String, String)>,
+    /// Print only the records that this principal has published, such as client/press-7, in topics
+    /// with the setting store_publisher
+    #[arg(long, value_name = "PRINCIPAL", value_parser = publisher)]
+    only_publisher: Option<String>,
     /// Print the records of all topics and partitions in the order of their timestamps, and wait up
     /// to this time, such as 50ms, for a partition whose broker does not answer
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
@@ -81,6 +85,21 @@ impl Arguments {
         let ordered = self.ordered_within.is_some() && self.topics.len() > 1;
         self.topics.iter().any(|topic| topic.contains('*'))
             || (ordered && self.partitions.is_empty())
+    }
+}
+
+/// Reads `ROLE/NAME`. A name alone would match no record.
+fn publisher(text: &str) -> Result<String, String> {
+    let is_named = |role| text.strip_prefix(role).is_some_and(|name| !name.is_empty());
+    if ["client/", "admin/", "gateway/", "broker/"]
+        .into_iter()
+        .any(is_named)
+    {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
+            "write the principal with its role, such as client/{text}"
+        ))
     }
 }
 
@@ -168,6 +187,13 @@ async fn subscribe(
         }
         Err(timed_out) => timed_out,
     };
+    if printer.unnamed > 0 {
+        let unnamed = encoding::counted(printer.unnamed, "record");
+        let left_out = Failure::usage(format!("left out {unnamed} whose publisher is not stored"));
+        output.warning(
+            &left_out.with_help("for new records: quorate topic set TOPIC --store-publisher"),
+        );
+    }
     match (timed_out, printer.missing()) {
         (true, Some(missing)) => Err(Failure::timeout(format!(
             "timed out: {missing} of {} did not arrive",
@@ -199,10 +225,13 @@ struct Printer<'a> {
     details: Details,
     /// Remaining records; `None` = no limit.
     left: Option<u64>,
+    only_publisher: Option<&'a str>,
+    /// The records that `--only-publisher` has left out because they name no publisher.
+    unnamed: u64,
 }
 
 impl<'a> Printer<'a> {
-    const fn new(arguments: &Arguments, output: &'a Output) -> Self {
+    fn new(arguments: &'a Arguments, output: &'a Output) -> Self {
         Self {
             output,
             details: Details {
@@ -210,6 +239,8 @@ impl<'a> Printer<'a> {
                 clock: arguments.show_clock,
             },
             left: arguments.count,
+            only_publisher: arguments.only_publisher.as_deref(),
+            unnamed: 0,
         }
     }
 
@@ -276,6 +307,11 @@ impl<'a> Printer<'a> {
     /// Prints records up to `--count`; returns whether it was reached.
     fn print(&mut self, records: &[Record]) -> Result<bool, Failure> {
         for record in records {
+            if self.only_publisher.is_some() && record.publisher.as_deref() != self.only_publisher {
+                self.unnamed += u64::from(record.publisher.is_none());
+                continue;
+            }
+
             record_line::print(self.output, record, self.details)?;
             if let Some(left) = &mut self.left {
                 *left -= 1;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate::admin::ConfiguredGroup;
+use quorate_copy::clock::time_of;
+use quorate_protocol::GroupStart;
 
 use crate::failure::Failure;
 use crate::output::Output;
@@ -10,7 +12,13 @@ use crate::output::attempts::{ATTEMPTS, shown};
 
 pub(crate) fn print(settings: &BTreeMap<String, String>, output: &Output) -> Result<(), Failure> {
     for (name, value) in settings {
-        output.line(format_args!("  {name:<18} {}", shown(name, value)))?;
+        let value = match GroupStart::parse(value) {
+            Ok(GroupStart::Time(micros)) if name == "from" => {
+                format!("time:{}", quorate_json::timestamp(time_of(micros)))
+            }
+            _ => shown(name, value).to_owned(),
+        };
+        output.line(format_args!("  {name:<18} {value}"))?;
     }
     Ok(())
 }

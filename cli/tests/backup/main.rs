@@ -20,6 +20,7 @@ mod groups;
 mod keeping;
 #[cfg(feature = "s3")]
 mod mock;
+mod publishers;
 mod records;
 mod restoring;
 mod sequences;

@@ -49,6 +49,7 @@ mod own_ca;
 mod patterns;
 mod power_cuts;
 mod process;
+mod publishers;
 mod quotas;
 mod readme;
 mod records;

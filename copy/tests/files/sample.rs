@@ -56,6 +56,7 @@ pub(crate) fn topic(start: u64, end: u64) -> TopicPoint {
             dedup_ids_max: TopicSettings::NO_DEDUP_CAP,
             segment_age_ms: 604_800_000,
             record_bytes_max: 1 << 20,
+            store_publisher: false,
         },
         partitions: vec![PartitionPoint {
             start: Offset::new(start),

@@ -46,6 +46,13 @@ pub(crate) struct EventObject<'a> {
     /// Only if true: the record has no value. Its payload is null, like that of the JSON `null`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     tombstone: bool,
+    /// Only if true: from the time in its header quorate-expires on, the record counts as a
+    /// tombstone. Any other record is to be left out then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tombstone_at_expiry: bool,
+    /// The verified principal that has published it, if the topic had the setting store_publisher.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    publisher: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -110,6 +117,8 @@ fn event(record: &Record, is_raw: bool) -> EventObject<'_> {
         headers: headers(record, omits_type),
         late: record.late,
         tombstone: record.value.is_none(),
+        tombstone_at_expiry: record.tombstone_at_expiry,
+        publisher: record.publisher.as_deref(),
         message: EventMessage {
             id: record.id.map(|id| id.to_string()),
             payload,

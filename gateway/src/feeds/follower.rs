@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use quorate::{Error, ErrorCode, Gap, GapReason, Record, Start, TopicId};
 
+use crate::clock::ClusterTime;
 use crate::feeds::event_format::EventFormat;
 use crate::feeds::event_id::LastEventId;
 use crate::feeds::feed::{FeedEnd, FeedListener};
@@ -301,7 +302,8 @@ impl Follower {
             match &entry.content {
                 RingContent::Event(event) => writer.write_event(out, event, &self.next),
                 RingContent::Expiring(expiring) => {
-                    if let Some(event) = expiring.at(self.feeds.clock.wall()) {
+                    let now = ClusterTime::of(&self.feeds.client).since_epoch();
+                    if let Some(event) = expiring.at(now) {
                         writer.write_event(out, event, &self.next);
                     }
                 }

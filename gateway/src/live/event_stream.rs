@@ -4,6 +4,7 @@
 //! limit on history readers.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,8 +16,10 @@ use quorate::{ErrorCode, Start};
 use quorate_net::memory::MemoryPermit;
 use serde::Serialize;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::app::App;
+use crate::clock::ClusterTime;
 use crate::feeds::event_format::EventFormat;
 use crate::feeds::event_id::{EventId, LastEventId};
 use crate::feeds::feed::FeedEnd;
@@ -36,7 +39,7 @@ use crate::response::sse::{
 
 /// How many bytes are written at a time, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
-/// How often an idle stream sends a comment as a heartbeat.
+/// How often a stream sends a comment as a heartbeat.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a stream may take to start. Common proxies wait for a response at least 30 s.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -72,16 +75,20 @@ pub(crate) async fn events(
         topic_hash: follower.topic_id().hash32(),
     };
     let (sender, receiver) = mpsc::channel(1);
+    let time = app.cluster_time();
+    let mut first = time_comment(time);
     if from_end {
         // Without data this is no event, but a reader that loses the connection before the first
-        // event resumes here. The channel is empty, so sending cannot fail.
-        let first = format!("id: {}\n\n", writer.id(follower.next()));
-        let _ = sender.try_send(Bytes::from(first));
+        // event resumes here.
+        first += &format!("id: {}\n\n", writer.id(follower.next()));
     }
+    // The channel is empty, so sending cannot fail.
+    let _ = sender.try_send(Bytes::from(first));
     let last = sender.clone();
     let task = EventStreamTask {
         gate: OutputGate::new(memory),
         _permit: permit,
+        time,
         writer,
         follower,
         notifier,
@@ -135,6 +142,7 @@ pub(super) fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<Foll
 struct EventStreamTask {
     gate: OutputGate,
     _permit: MemoryPermit,
+    time: ClusterTime,
     writer: SseWriter,
     follower: Follower,
     notifier: Arc<Notifier>,
@@ -143,6 +151,7 @@ struct EventStreamTask {
 
 impl EventStreamTask {
     async fn run(mut self) {
+        let mut heartbeat = pin!(sleep(PING_INTERVAL));
         loop {
             // Writes nothing before the reader has taken the previous chunk.
             let slot = loop {
@@ -164,8 +173,12 @@ impl EventStreamTask {
                 poll_chunk(cx, follower, writer, notifier)
             });
             let (chunk, ended) = tokio::select! {
+                biased;
+                () = &mut heartbeat => {
+                    heartbeat.set(sleep(PING_INTERVAL));
+                    (time_comment(self.time).into_bytes(), false)
+                }
                 chunk = writing => chunk,
-                () = tokio::time::sleep(PING_INTERVAL) => (b": ping\n\n".to_vec(), false),
                 () = self.sender.closed() => return,
             };
             slot.send(self.gate.counted(chunk));
@@ -174,6 +187,12 @@ impl EventStreamTask {
             }
         }
     }
+}
+
+/// The cluster's time in milliseconds, by which a reader can leave out the records that have
+/// expired in its buffers.
+fn time_comment(time: ClusterTime) -> String {
+    format!(": {}\n\n", time.since_epoch().as_millis())
 }
 
 /// The next chunk, and whether it is the last one.

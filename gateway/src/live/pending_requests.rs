@@ -165,7 +165,7 @@ impl PendingRequests {
         subscribers: &mut Subscribers,
         out: &mut Vec<u8>,
     ) -> Result<(), Problem> {
-        let replies = ReplyWriter(app.clock());
+        let replies = ReplyWriter(app.cluster_time());
         let task: BoxedFuture<_> = match request {
             Request::Ping => {
                 replies.pong(out, id);

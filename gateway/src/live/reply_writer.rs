@@ -1,7 +1,7 @@
 //! Writes the messages that a WebSocket client receives: replies, notices and events.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use quorate::{Gap, GapReason, Group, MessageId, PartitionId, Receipt, TopicId};
 use quorate_json::{InheritedView, timestamp};
@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Map;
 use serde_json::value::RawValue;
 
-use crate::clock::GatewayClock;
+use crate::clock::ClusterTime;
 use crate::feeds::event_id::EventId;
 use crate::feeds::follower::{EventWriter, MissingRange};
 use crate::feeds::positions::Positions;
@@ -195,7 +195,7 @@ pub(super) struct SubscriptionName {
 
 /// Writes replies and notices as WebSocket frames.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReplyWriter(pub(super) GatewayClock);
+pub(super) struct ReplyWriter(pub(super) ClusterTime);
 
 impl ReplyWriter {
     /// Confirms that a subscription was ended, or was started at a position.
@@ -404,7 +404,7 @@ impl ReplyWriter {
     }
 
     fn now(self) -> String {
-        timestamp(UNIX_EPOCH + self.0.wall())
+        timestamp(self.0.now())
     }
 
     fn write<T: Serialize>(

@@ -15,9 +15,9 @@ use crate::feeds::positions::Positions;
 use crate::live::pattern_subscribers::is_pattern;
 use crate::request::json::{
     BYTE_ORDER_MARK, CONTENT_TYPE, JSON, compact, is_shallow, null_as_default, present,
-    time_to_live,
+    whole_millis,
 };
-use crate::request::message::{RecordHeaders, with_key, with_ttl, with_value};
+use crate::request::message::{RecordHeaders, with_key, with_times, with_value};
 use crate::request::settlement::{Nack, Reject, Settle};
 
 /// The longest client id and request id, in bytes.
@@ -271,9 +271,13 @@ struct MessageFields {
     key: Option<String>,
     key_base64: Option<String>,
     /// Subscriptions, consumer groups and key lookups do not return the message after this many
-    /// milliseconds, counted by the gateway's clock. Stored as the header quorate-expires.
-    #[serde(default, deserialize_with = "time_to_live")]
+    /// milliseconds. Stored as the header quorate-expires.
+    #[serde(default, deserialize_with = "whole_millis")]
     ttl_ms: Option<u64>,
+    /// Work queues deliver the message after this many milliseconds. Stored as the header
+    /// quorate-deliver-at.
+    #[serde(default, deserialize_with = "whole_millis")]
+    delay_ms: Option<u64>,
     #[serde(default, deserialize_with = "null_as_default")]
     #[cfg_attr(test, schemars(with = "Option<quorate_json::HeadersView<'static>>"))]
     headers: RecordHeaders,
@@ -516,7 +520,7 @@ impl RequestFields {
                 .transpose()
                 .map_err(|wrong: String| format!("ack: {wrong}"))?,
             id: id.map_err(|_| "message.id must be a valid UUID")?,
-            message: with_ttl(message, fields.ttl_ms)?,
+            message: with_times(message, fields.ttl_ms, fields.delay_ms)?,
         })
     }
 }

@@ -68,7 +68,7 @@ pub(super) struct Session<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     pub(super) fn new(app: App, caller: Caller, address: CallerAddress, stream: S) -> Self {
-        let replies = ReplyWriter(app.clock());
+        let replies = ReplyWriter(app.cluster_time());
         let mut delivered = StreamPace::new(&app, &caller, QuotaLimit::Deliver);
         // The first events wait for those of the caller's earlier connections.
         delivered.add(1);

@@ -77,7 +77,7 @@ pub(super) fn begin_subscribe(
         FOLLOWER_BYTES
     };
     let permit = app.memory_for(caller).admit(bytes)?;
-    let writer = SocketEventWriter::new(name.clone(), ReplyWriter(app.clock()));
+    let writer = SocketEventWriter::new(name.clone(), ReplyWriter(app.cluster_time()));
 
     if has_pattern {
         let (client, prefetch) = (app.client_for(caller), prefetch_bytes(app.account()));

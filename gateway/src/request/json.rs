@@ -48,10 +48,11 @@ pub(crate) fn whole(number: &Number) -> Option<u64> {
     })
 }
 
-/// Deserializes `ttl_ms`, which programs often compute in floating point. Needs
+/// Deserializes `ttl_ms` or `delay_ms`, which programs often compute in floating point. Needs
 /// `#[serde(default)]`.
-pub(crate) fn time_to_live<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
-    let wrong = || D::Error::custom("`ttl_ms` must be a whole number of milliseconds");
+pub(crate) fn whole_millis<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
+    let wrong =
+        || D::Error::custom("`delay_ms` and `ttl_ms` must be whole numbers of milliseconds");
     let number = Option::<Number>::deserialize(value).map_err(|_| wrong())?;
     number
         .map(|number| whole(&number).ok_or_else(wrong))

@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,9 +14,8 @@ use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use crate::clock::unix_time;
 use crate::problem::Problem;
-use crate::request::json::{CONTENT_TYPE, JSON, compact, null_as_default, present, time_to_live};
+use crate::request::json::{CONTENT_TYPE, JSON, compact, null_as_default, present, whole_millis};
 
 /// The most messages of one request.
 const MESSAGES_MAX: usize = 10_000;
@@ -74,9 +73,13 @@ pub(crate) struct RecordFields {
     /// the code QRT-040E.
     expect_end: Option<u64>,
     /// Subscriptions, consumer groups and key lookups do not return the message after this many
-    /// milliseconds, counted by the gateway's clock. Stored as the header quorate-expires.
-    #[serde(default, deserialize_with = "time_to_live")]
+    /// milliseconds. Stored as the header quorate-expires.
+    #[serde(default, deserialize_with = "whole_millis")]
     ttl_ms: Option<u64>,
+    /// Work queues deliver the message after this many milliseconds. Stored as the header
+    /// quorate-deliver-at.
+    #[serde(default, deserialize_with = "whole_millis")]
+    delay_ms: Option<u64>,
     /// Required unless there is value_base64 or tombstone. A string is stored as its text, any
     /// other value as compact JSON. In a list of records, null publishes a tombstone.
     #[serde(default, deserialize_with = "present")]
@@ -236,7 +239,7 @@ impl RecordFields {
                 message = message.header(TRACESTATE, state.clone());
             }
         }
-        with_ttl(self.headers.add_to(message)?, self.ttl_ms)
+        with_times(self.headers.add_to(message)?, self.ttl_ms, self.delay_ms)
     }
 }
 
@@ -323,13 +326,19 @@ pub(crate) fn with_key(
     }
 }
 
-/// Lets a message expire this many milliseconds from now, whatever its headers have said.
-pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message, String> {
+/// Gives a message a time to live and a delay, whatever its headers have said.
+pub(crate) fn with_times(
+    mut message: Message,
+    ttl_ms: Option<u64>,
+    delay_ms: Option<u64>,
+) -> Result<Message, String> {
+    if let Some(millis) = delay_ms {
+        message = message.delay(Duration::from_millis(millis));
+    }
+
     match ttl_ms {
         None => Ok(message),
-        Some(millis @ 1..=TTL_MS_MAX) => {
-            Ok(message.expires_at(UNIX_EPOCH + unix_time() + Duration::from_millis(millis)))
-        }
+        Some(millis @ 1..=TTL_MS_MAX) => Ok(message.ttl(Duration::from_millis(millis))),
         Some(millis) => Err(format!(
             "`ttl_ms` is {millis}; it must be from 1 to {TTL_MS_MAX}, or left out for a message that does not expire"
         )),

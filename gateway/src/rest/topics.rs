@@ -260,5 +260,6 @@ fn setting_texts(
         ("dedup_ids_max", cap),
         ("segment_age_ms", millis(settings.segment_age)),
         ("record_bytes_max", settings.record_bytes_max.to_string()),
+        ("store_publisher", settings.store_publisher.to_string()),
     ]
 }

@@ -36,6 +36,13 @@ struct RecordObject<'a> {
     /// Only if true: the record has no value, and deletes its key in a compacted topic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     tombstone: bool,
+    /// Only if true: from the time in its header quorate-expires on, the record counts as a
+    /// tombstone. Any other record is to be left out then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tombstone_at_expiry: bool,
+    /// The verified principal that has published it, if the topic had the setting store_publisher.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    publisher: Option<&'a str>,
     broker: &'a str,
     /// Only with `ordered_within_ms`, and only if true: a later record of another partition was
     /// sent before this one.
@@ -60,6 +67,8 @@ impl Serialize for RecordView<'_> {
             value,
             value_base64,
             tombstone: record.value.is_none(),
+            tombstone_at_expiry: record.tombstone_at_expiry,
+            publisher: record.publisher.as_deref(),
             broker: &record.broker,
             late: record.late,
         };

@@ -95,6 +95,8 @@ pub struct TopicDetailsView {
     pub segment_age_ms: u64,
     /// The largest allowed record in bytes.
     pub record_bytes_max: u32,
+    /// Whether new records name their publisher.
+    pub store_publisher: bool,
     /// Id of the topic. A topic that is deleted and created again has a new id.
     pub id: String,
     /// The partitions.
@@ -137,6 +139,7 @@ impl From<TopicDetails> for TopicDetailsView {
             dedup_ids_max: settings.dedup_ids_max,
             segment_age_ms: millis(settings.segment_age),
             record_bytes_max: settings.record_bytes_max,
+            store_publisher: settings.store_publisher,
             id: described.summary.id.to_string(),
             partition_list: described
                 .partitions
@@ -265,6 +268,8 @@ pub struct AlteredView {
     pub segment_age_ms: u64,
     /// The largest allowed record in bytes.
     pub record_bytes_max: u32,
+    /// Whether new records name their publisher.
+    pub store_publisher: bool,
     /// Side effects of the change, as sentences.
     pub effects: Vec<String>,
 }
@@ -284,6 +289,7 @@ impl From<&AlteredTopic> for AlteredView {
             dedup_ids_max: settings.dedup_ids_max,
             segment_age_ms: millis(settings.segment_age),
             record_bytes_max: settings.record_bytes_max,
+            store_publisher: settings.store_publisher,
             effects: altered.effects.clone(),
         }
     }

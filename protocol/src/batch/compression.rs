@@ -90,23 +90,25 @@ impl RecordBatch {
         if codec == Codec::NONE {
             return Ok(self.clone());
         }
-        let (before, packed) = self.bytes().split_at(layout::records_at(self.bytes()));
-        let bytes = decompress_after(before, packed, codec, self.uncompressed_len())?;
+        let [before, packed, trailer] = self.sections();
+        let mut bytes = decompress_after(before, packed, codec, self.uncompressed_len())?;
+        bytes.reserve_exact(trailer.len());
+        bytes.extend_from_slice(trailer);
         Ok(self.with_codec(bytes, Codec::NONE))
     }
 
     /// The same batch, which is not compressed, with LZ4 if that is shorter.
     pub(crate) fn compressed(self) -> Self {
-        let (before, plain) = self.bytes().split_at(layout::records_at(self.bytes()));
+        let [before, plain, trailer] = self.sections();
         let packed = compress(plain);
         if packed.len() < plain.len() {
-            self.with_codec([before, &packed].concat(), Codec::LZ4)
+            self.with_codec([before, &packed, trailer].concat(), Codec::LZ4)
         } else {
             self
         }
     }
 
-    /// `bytes` are the header and the ids of this batch, and its records in another codec.
+    /// `bytes` are those of this batch, with its records in another codec.
     fn with_codec(&self, mut bytes: Vec<u8>, codec: Codec) -> Self {
         let attributes = Attributes {
             codec,

@@ -4,9 +4,9 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::batch::layout;
-use crate::batch::layout::{BatchError, producer_section};
+use crate::batch::layout::{BATCH_BYTES_MAX, BatchError, producer_section};
 use crate::batch::record_batch::RecordBatch;
+use crate::batch::{layout, publisher};
 use crate::ids::{GroupId, HybridTime, Offset, Term};
 
 /// A batch of a producer, with checked structure and body checksum.
@@ -43,7 +43,10 @@ impl DraftBatch {
     pub fn parse(bytes: BytesMut) -> Result<Self, BatchError> {
         layout::check_whole(&bytes)?;
         let unset = |from: usize, to: usize| bytes.get(from..to).is_some_and(is_zero);
-        if !unset(0, layout::BATCH_LEN) || !unset(layout::GROUP, layout::MAGIC) {
+        if !unset(0, layout::BATCH_LEN)
+            || !unset(layout::GROUP, layout::MAGIC)
+            || !unset(layout::PUBLISHER_LEN, layout::PRODUCER_ID)
+        {
             return Err(BatchError::AlreadyStamped);
         }
         layout::check_producer_section(&bytes)?;
@@ -53,6 +56,29 @@ impl DraftBatch {
     /// Wraps the bytes of a builder.
     pub(crate) const fn built(bytes: BytesMut) -> Self {
         Self(bytes)
+    }
+
+    /// Adds the principal that the leader has verified.
+    ///
+    /// # Errors
+    /// The batch would be too large, or the name is empty or too long.
+    ///
+    /// # Panics
+    /// The batch has a publisher.
+    pub fn with_publisher(mut self, name: &str) -> Result<Self, BatchError> {
+        if !publisher::is_valid(name) {
+            return Err(BatchError::Publisher);
+        }
+        let sent_crc = self.body_crc();
+        publisher::append(&mut self.0, sent_crc, name);
+        if self.len() > BATCH_BYTES_MAX {
+            let len = self.len() as u64;
+            return Err(BatchError::TooLarge { len });
+        }
+
+        let checksum = layout::body_checksum(&self.0);
+        layout::put(&mut self.0, layout::BODY_CRC, &checksum.to_le_bytes());
+        Ok(self)
     }
 
     /// Sets the fields of the leader.
@@ -78,7 +104,7 @@ impl DraftBatch {
     /// The records, compressed with the codec in the attributes.
     pub fn payload(&self) -> &[u8] {
         self.0
-            .get(layout::records_at(&self.0)..)
+            .get(layout::records_at(&self.0)..self.sent_len())
             .unwrap_or_default()
     }
 

@@ -1,5 +1,6 @@
 //! The position of each field of a batch, and the checks of a batch.
 
+use crate::batch::publisher;
 use crate::checksum::crc32c;
 use crate::error_code::ErrorCode;
 use crate::wire_code::wire_code;
@@ -33,7 +34,7 @@ pub(crate) const GROUP: usize = 32;
 pub(crate) const MAGIC: usize = 36;
 pub(crate) const BODY_CRC: usize = 40;
 pub(crate) const ATTRIBUTES: usize = 44;
-const RESERVED: usize = 46;
+pub(crate) const PUBLISHER_LEN: usize = 46;
 pub(crate) const PRODUCER_ID: usize = 48;
 pub(crate) const PRODUCER_EPOCH: usize = 56;
 pub(crate) const RECORD_COUNT: usize = 60;
@@ -112,6 +113,9 @@ pub enum BatchError {
     /// A producer set fields that only the leader may set.
     #[error("fields that only the leader sets are not zero")]
     AlreadyStamped,
+    /// The name of the publisher is too long, or is not UTF-8.
+    #[error("the name of the batch's publisher is malformed")]
+    Publisher,
     /// Reserved attribute bits are set.
     #[error("reserved attribute bits are set: {attributes:#06x}")]
     ReservedBits {
@@ -258,6 +262,11 @@ pub(crate) fn records_at(bytes: &[u8]) -> usize {
     }
 }
 
+/// Position after the records, where the publisher begins.
+pub(crate) fn records_end(bytes: &[u8]) -> usize {
+    bytes.len().saturating_sub(publisher::trailer_len(bytes))
+}
+
 /// CRC32C of the part of the header that the leader sets, without the checksum itself.
 pub(crate) fn header_checksum(bytes: &[u8]) -> u32 {
     let mut covered = [0; BROKER_HEADER_LEN - 4];
@@ -321,7 +330,7 @@ pub(crate) fn check_whole(bytes: &[u8]) -> Result<(), BatchError> {
 /// Checks the part that the producer wrote; `bytes` must be exactly one batch.
 pub(crate) fn check_producer_section(bytes: &[u8]) -> Result<(), BatchError> {
     let bits = u16_at(bytes, ATTRIBUTES);
-    if bits & !Attributes::KNOWN != 0 || u16_at(bytes, RESERVED) != 0 {
+    if bits & !Attributes::KNOWN != 0 {
         return Err(BatchError::ReservedBits { attributes: bits });
     }
     let attributes = Attributes::from_bits(bits);
@@ -331,6 +340,7 @@ pub(crate) fn check_producer_section(bytes: &[u8]) -> Result<(), BatchError> {
     }
     check_count(bytes, attributes)?;
     check_sizes(bytes, attributes)?;
+    publisher::check(bytes)?;
     if u64_at(bytes, MAX_TIMESTAMP) < u64_at(bytes, BASE_TIMESTAMP) {
         return Err(BatchError::Timestamps);
     }
@@ -360,7 +370,8 @@ fn check_count(bytes: &[u8], attributes: Attributes) -> Result<(), BatchError> {
 }
 
 fn check_sizes(bytes: &[u8], attributes: Attributes) -> Result<(), BatchError> {
-    let (have, need) = (bytes.len() as u64, records_at(bytes) as u64);
+    let have = bytes.len() as u64;
+    let need = records_at(bytes).saturating_add(publisher::trailer_len(bytes)) as u64;
     let Some(stored) = have.checked_sub(need) else {
         return Err(BatchError::Truncated { need, have });
     };
@@ -396,6 +407,22 @@ macro_rules! producer_section {
             /// CRC32C of the part that the producer wrote.
             pub fn body_crc(&self) -> u32 {
                 crate::batch::layout::u32_at(&self.0, crate::batch::layout::BODY_CRC)
+            }
+
+            /// The checksum that the producer has sent, which is the same in each retry.
+            pub fn sent_crc(&self) -> u32 {
+                crate::batch::publisher::sent_crc(&self.0).unwrap_or_else(|| self.body_crc())
+            }
+
+            /// Length of the batch without its publisher.
+            pub fn sent_len(&self) -> usize {
+                crate::batch::layout::records_end(&self.0)
+            }
+
+            /// The principal that has published the batch, if its topic stores that.
+            #[inline]
+            pub fn publisher(&self) -> Option<&str> {
+                crate::batch::publisher::name(&self.0)
             }
 
             /// The attributes of the batch.

@@ -6,14 +6,16 @@
 //!  8 u64 term                           28 u32 batch_len: bytes after 40
 //! 16 u64 append time                    32 u32 group
 //!                                       36 u16 magic 51 42 | 38 u8 version 1 | 39 u8 0
-//! set by the producer; never changed
+//! set by the producer
 //! 40 u32 body_crc: CRC32C of 44..end    64 u64 base_sequence
 //! 44 u16 attributes                     72 u64 base_timestamp_us
-//! 46 u16 0                              80 u64 max_timestamp_us
+//! 46 u16 publisher_len, or 0            80 u64 max_timestamp_us
 //! 48 u64 producer_id                    88 u32 uncompressed_len
 //! 56 u32 producer_epoch                 92 u32 topic_hash
 //! 60 u32 record_count
 //! 96 message ids, 16 bytes per record, if attribute bit 4; then the records
+//! appended by the leader if the topic stores publishers; it then sets 28, 40 and 46 again
+//!    u32 the body_crc that the producer has sent; publisher_len bytes of UTF-8
 //! ```
 //!
 //! Invariant: every [`RecordBatch`] and [`DraftBatch`] has a checked structure and checked
@@ -24,6 +26,7 @@ mod compression;
 mod control;
 mod draft;
 mod layout;
+mod publisher;
 mod record_batch;
 mod records;
 mod run;

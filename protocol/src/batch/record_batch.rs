@@ -92,8 +92,15 @@ impl RecordBatch {
 
     /// The records, compressed with the codec in the attributes.
     pub fn payload(&self) -> Bytes {
-        let at = layout::records_at(&self.0).min(self.0.len());
-        self.0.slice(at..)
+        let end = self.sent_len();
+        self.0.slice(layout::records_at(&self.0).min(end)..end)
+    }
+
+    /// The header with the message ids, the records, and the publisher.
+    pub(super) fn sections(&self) -> [&[u8]; 3] {
+        let (sent, trailer) = self.0.split_at(self.sent_len());
+        let (before, records) = sent.split_at(layout::records_at(&self.0));
+        [before, records, trailer]
     }
 }
 

@@ -5,11 +5,11 @@
 
 use bytes::BytesMut;
 
-use crate::batch::layout;
 use crate::batch::layout::{
     Attributes, BATCH_HEADER_LEN, BROKER_HEADER_LEN, Codec, MESSAGE_ID_LEN,
 };
 use crate::batch::record_batch::RecordBatch;
+use crate::batch::{layout, publisher};
 use crate::ids::{GroupId, HybridTime, Offset, Term};
 use crate::varint::{put_varint, take_varint, unzigzag, zigzag};
 
@@ -28,7 +28,11 @@ pub struct RecordRun<'a> {
     max_timestamp_us: u64,
     ids: &'a [u8],
     records: &'a [u8],
+    publisher: Option<&'a str>,
 }
+
+/// In place of the number of records, which is never 0: the publisher and that number follow.
+const HAS_PUBLISHER: u64 = 0;
 
 /// What all runs of a partition have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,8 +61,7 @@ impl RecordBatch {
             return Vec::new();
         }
         let (base, end) = (self.base_offset(), self.next_offset());
-        let records = self.bytes().get(layout::records_at(self.bytes())..);
-        let mut rest = records.unwrap_or_default();
+        let [_, mut rest, _] = self.sections();
         let mut at = base;
         let mut runs = Vec::new();
         for (from, to) in ranges {
@@ -102,8 +105,15 @@ impl RecordBatch {
             max_timestamp_us: self.max_timestamp_us(),
             ids,
             records: after.get(..after.len() - rest.len())?,
+            publisher: self.publisher(),
         })
     }
+}
+
+fn take_publisher<'a>(block: &mut &'a [u8]) -> Option<&'a str> {
+    let length = usize::try_from(take_varint(block)?).ok()?;
+    let name = str::from_utf8(block.split_off(..length)?).ok()?;
+    publisher::is_valid(name).then_some(name)
 }
 
 /// Removes this many records.
@@ -161,8 +171,15 @@ impl<'a> RecordRun<'a> {
         let timestamp = self
             .base_timestamp_us
             .wrapping_sub(self.append_time.micros());
+
+        put_varint(block, self.base_offset.distance_from(before.offset));
+        if let Some(name) = self.publisher {
+            put_varint(block, HAS_PUBLISHER);
+            put_varint(block, name.len() as u64);
+            block.extend_from_slice(name.as_bytes());
+        }
+
         let fields = [
-            self.base_offset.distance_from(before.offset),
             u64::from(self.count),
             (self.records.len() as u64) << 1 | has_ids,
             self.term.get().wrapping_sub(before.term.get()),
@@ -181,7 +198,11 @@ impl<'a> RecordRun<'a> {
     /// run.
     pub fn decode(block: &mut &'a [u8], before: &mut RunPosition) -> Option<Self> {
         let base_offset = before.offset.checked_add(take_varint(block)?)?;
-        let count = u32::try_from(take_varint(block)?).ok()?;
+        let (publisher, count) = match take_varint(block)? {
+            HAS_PUBLISHER => (Some(take_publisher(block)?), take_varint(block)?),
+            count => (None, count),
+        };
+        let count = u32::try_from(count).ok()?;
         let length = take_varint(block)?;
         let term = Term::new(before.term.get().wrapping_add(take_varint(block)?));
         let time = HybridTime::new(before.time.get().wrapping_add(take_varint(block)?));
@@ -204,6 +225,7 @@ impl<'a> RecordRun<'a> {
             max_timestamp_us,
             ids,
             records,
+            publisher,
         };
         *before = RunPosition::after(&run);
         Some(run)
@@ -243,6 +265,10 @@ impl<'a> RecordRun<'a> {
         put(&mut bytes, layout::UNCOMPRESSED_LEN, &plain);
         let hash = origin.topic_hash.to_le_bytes();
         put(&mut bytes, layout::TOPIC_HASH, &hash);
+        if let Some(name) = self.publisher {
+            // No retry is compared with a run.
+            publisher::append(&mut bytes, 0, name);
+        }
         layout::put_checksums(&mut bytes);
         RecordBatch::stamped(bytes.freeze())
     }

@@ -53,8 +53,7 @@ impl RecordBatch {
         let ranges = ranges
             .iter()
             .map(|(from, to)| (*from.max(&base), *to.min(&end)));
-        let records = self.bytes().get(layout::records_at(self.bytes())..);
-        let mut rest = records.unwrap_or_default();
+        let [_, mut rest, _] = self.sections();
         let mut at = base;
         let mut parts = Vec::new();
         for (from, to) in ranges.filter(|(from, to)| from < to) {
@@ -89,10 +88,13 @@ impl RecordBatch {
         } else {
             &[]
         };
-        let mut bytes = BytesMut::with_capacity(BATCH_HEADER_LEN + ids.len() + records.len());
+        let [.., trailer] = self.sections();
+        let capacity = BATCH_HEADER_LEN + ids.len() + records.len() + trailer.len();
+        let mut bytes = BytesMut::with_capacity(capacity);
         bytes.extend_from_slice(self.bytes().get(..BATCH_HEADER_LEN)?);
         bytes.extend_from_slice(ids);
         bytes.extend_from_slice(records);
+        bytes.extend_from_slice(trailer);
         let length = |length: usize| u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes();
         let batch_len = length(bytes.len() - BROKER_HEADER_LEN);
         let sequence = self.base_sequence().get() + u64::try_from(skipped).ok()?;

@@ -56,3 +56,5 @@ pub const HISTORY_EVICTION_LEVEL: u16 = 6;
 pub const GROUP_OWNERS_LEVEL: u16 = 10;
 /// A partition stores the epoch of a named producer before its first batch.
 pub const TAKEOVER_LEVEL: u16 = 10;
+/// Batches with their publisher, and the setting `store_publisher`.
+pub const PUBLISHER_LEVEL: u16 = 10;

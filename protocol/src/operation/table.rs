@@ -27,6 +27,9 @@ operations! {
         /// Create a topic.
         CREATE_TOPIC = 16: CreateTopic(admin::CreateTopic) -> admin::TopicCreated,
             Change, Create, "topic.create", |r| Resource::topic(&r.name);
+        /// Create a topic that has the setting `store_publisher`.
+        CREATE_PUBLISHER_TOPIC = 168: CreatePublisherTopic(admin::CreateTopic) -> admin::TopicCreated,
+            Change, Create, "topic.create", |r| Resource::topic(&r.name);
         /// Delete a topic.
         DELETE_TOPIC = 17: DeleteTopic(admin::DeleteTopic) -> admin::TopicDeleted,
             Change, Delete, "topic.delete", |r| Resource::topic(&r.name);

@@ -108,6 +108,24 @@ macro_rules! structs {
     )+};
 }
 
+impl Sample for TopicSettings {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self {
+            retention_bytes: Sample::sample(source),
+            retention_time_ms: Sample::sample(source),
+            storage: Sample::sample(source),
+            flush_interval_us: Sample::sample(source),
+            ack: Sample::sample(source),
+            dedup_window_ms: Sample::sample(source),
+            dedup_ids_max: Sample::sample(source),
+            segment_age_ms: Sample::sample(source),
+            record_bytes_max: Sample::sample(source),
+            // Not a part of the layout.
+            store_publisher: false,
+        }
+    }
+}
+
 integers! { u8, u16, u32, u64, u128, i64, }
 
 numbers! {
@@ -452,8 +470,6 @@ structs! {
     GoAway { reason deadline_ms prefer }
     TopicInfo { name id epoch settings partitions }
     PartitionInfo { partition leader term replicas }
-    TopicSettings { retention_bytes retention_time_ms storage flush_interval_us ack dedup_window_ms
-        dedup_ids_max segment_age_ms record_bytes_max }
     MetadataRequest { topics create }
     MetadataReply { epoch brokers topics }
     InitProducer { name resume }
@@ -481,6 +497,7 @@ structs! {
     GroupOwnerText { application }
     GroupOwners { owners }
     GroupPauses { pauses }
+    PublisherTopics { positions }
     RestoreGroupOwner { name owner }
     CopyStateParams { positions promoted }
     CopyState { log_start end term read_only }
@@ -860,6 +877,7 @@ wire_types! {
         RestoreGroup: "restore_group",
         GroupOwners: "group_owners",
         GroupPauses: "group_pauses",
+        PublisherTopics: "publisher_topics",
         RestoreGroupOwner: "restore_group_owner",
         CopyStateParams: "copy_state_params",
         FindSpool: "find_spool",

@@ -34,6 +34,9 @@ NO_MESSAGE = 2**64 - 1
 ANY_END = 2**64 - 1
 MSG_HAS_PARTITION = 1
 RECORD_LATE = 1
+EXPIRY_PENDING = 0
+EXPIRY_SKIP = 1
+EXPIRY_TOMBSTONE = 2
 PARTITION_ASSIGNED = 1
 PARTITION_REVOKED = 2
 PARTITION_LOST = 3
@@ -163,10 +166,12 @@ class Message(ctypes.Structure):
         ("reserved", c_uint32),
         ("expires_at_us", c_int64),
         ("deliver_at_us", c_int64),
+        ("ttl_us", c_int64),
+        ("delay_us", c_int64),
     ]
 
 
-MESSAGE_FORMAT = "=QQQQQQQqIII4xqq"
+MESSAGE_FORMAT = "=QQQQQQQqIII4xqqqq"
 
 
 class Delivery(ctypes.Structure):
@@ -231,10 +236,12 @@ class Record(ctypes.Structure):
         ("attempt", c_uint32),
         ("flags", c_uint32),
         ("reserved", c_uint32),
+        ("producer_timestamp_us", c_int64),
+        ("publisher", c_char_p),
     ]
 
 
-RECORD_FORMAT = "=QQQQQQQQQQQQqIII4x"
+RECORD_FORMAT = "=QQQQQQQQQQQQqIII4xqQ"
 
 
 class Notice(ctypes.Structure):
@@ -299,6 +306,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_consumer_commit": (c_int32, [c_void_p, c_int32]),
     "quorate_consumer_enable_notices": (c_int32, [c_void_p]),
     "quorate_consumer_event_fd": (c_int32, [c_void_p]),
+    "quorate_consumer_expiry": (c_uint32, [c_void_p, c_char_p, c_uint64]),
     "quorate_consumer_fetch": (c_int32, [c_void_p, c_size_t, c_int32, POINTER(c_void_p)]),
     "quorate_consumer_lag": (c_uint64, [c_void_p]),
     "quorate_consumer_leave": (c_int32, [c_void_p, c_int32]),

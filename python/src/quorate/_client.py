@@ -139,6 +139,7 @@ class Client(BaseClient):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        ttl: Duration | None = None,
         expires_at: datetime | None = None,
         delay: Duration | None = None,
         deliver_at: datetime | None = None,
@@ -154,7 +155,7 @@ class Client(BaseClient):
         """
         name = _arguments.text(topic, "topic")
         function, condition = _condition(expect_end, expect_newest)
-        times = timestamp, expires_at, delay, deliver_at
+        times = timestamp, expires_at, delay, deliver_at, ttl
         columns = Columns.empty()
         columns.add(encode(Message(value, key, headers, id, partition, *times)))
 

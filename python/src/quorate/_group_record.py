@@ -113,7 +113,7 @@ class PendingBatch:
 
     def records(self, kind: type[R]) -> list[R]:
         """The records, each of which holds a reference to this batch."""
-        records = [tuple.__new__(kind, record) for record in decode(self.handle or 0)]
+        records = [tuple.__new__(kind, record) for record in decode(self.handle or 0, Texts())]
         for index, record in enumerate(records):
             record._batch, record._index = self, index
         return records

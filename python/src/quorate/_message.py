@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import hashlib
 import re
-import time
 import uuid
 from array import array
 from collections.abc import Iterable, Iterator, Mapping
@@ -55,6 +54,7 @@ class Message(NamedTuple):
     expires_at: datetime | None = None
     delay: Duration | None = None
     deliver_at: datetime | None = None
+    ttl: Duration | None = None
 
 
 class OptionalFields(NamedTuple):
@@ -65,10 +65,12 @@ class OptionalFields(NamedTuple):
     timestamp_us: int
     expires_at_us: int
     deliver_at_us: int
+    ttl_us: int
+    delay_us: int
 
 
 # The fields after the id.
-_UNSET = None, 0, 0, 0
+_UNSET = None, 0, 0, 0, 0, 0
 
 # Names, each with a NUL at its end, and values in turn.
 EncodedHeaders = tuple[bytes, ...]
@@ -132,12 +134,11 @@ def _micros(moment: datetime | None, what: str) -> int:
     return micros
 
 
-def _due(delay: Duration | None, deliver_at: datetime | None) -> int:
-    if delay is None:
-        return _micros(deliver_at, "deliver_at")
-    if deliver_at is not None:
-        raise ValueError("a message has delay or deliver_at, not both")
-    return time.time_ns() // 1000 + round(_arguments.seconds(delay, "delay") * 1e6)
+def _duration_micros(duration: Duration | None, what: str) -> int:
+    if duration is None:
+        return 0
+    # To the library, 0 means that there is none.
+    return min(max(1, round(_arguments.seconds(duration, what) * 1e6)), 2**63 - 1)
 
 
 def only_id(id: Id) -> OptionalFields:
@@ -147,10 +148,15 @@ def only_id(id: Id) -> OptionalFields:
 
 def encode(message: Message) -> Encoded:
     """Checks the types of a message and copies what the caller could change."""
-    value, key, headers, id, partition, timestamp, expires_at, delay, deliver_at = message
-    no_times = timestamp is None and expires_at is None and delay is None and deliver_at is None
-    if partition is None and no_times:
+    value, key, headers, id, partition, timestamp, expires_at, delay, deliver_at, ttl = message
+    no_times = timestamp is None and expires_at is None and deliver_at is None
+    if partition is None and no_times and delay is None and ttl is None:
         return encode_common(value, key, headers, None if id is None else only_id(id))
+
+    if delay is not None and deliver_at is not None:
+        raise ValueError("a message has delay or deliver_at, not both")
+    if ttl is not None and expires_at is not None:
+        raise ValueError("a message has ttl or expires_at, not both")
     if partition is not None:
         partition = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
     details = OptionalFields(
@@ -158,7 +164,9 @@ def encode(message: Message) -> Encoded:
         partition,
         _micros(timestamp, "timestamp"),
         _micros(expires_at, "expires_at"),
-        _due(delay, deliver_at),
+        _micros(deliver_at, "deliver_at"),
+        _duration_micros(ttl, "ttl"),
+        _duration_micros(delay, "delay"),
     )
     return encode_common(value, key, headers, details)
 
@@ -311,6 +319,8 @@ class Packed:
         message.timestamp_us = details.timestamp_us
         message.expires_at_us = details.expires_at_us
         message.deliver_at_us = details.deliver_at_us
+        message.ttl_us = details.ttl_us
+        message.delay_us = details.delay_us
         if details.partition is not None:
             message.partition = details.partition
             message.flags = _abi.MSG_HAS_PARTITION

@@ -128,6 +128,7 @@ class Producer(ClientResource):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        ttl: Duration | None = None,
         expires_at: datetime | None = None,
         delay: Duration | None = None,
         deliver_at: datetime | None = None,
@@ -145,7 +146,8 @@ class Producer(ClientResource):
                 names the first. A name or a number is hashed to a UUID. An empty name is refused.
             partition: the partition, whatever the key is.
             timestamp: the application's time; without it, the time of sending.
-            expires_at: subscriptions, groups and `get` do not return the message after this time.
+            ttl: subscriptions, groups and `get` do not return the message after so many seconds.
+            expires_at: the same, as an absolute time of the cluster's clock.
             delay: work queues deliver the message after so many seconds. Subscriptions, and groups
                 that keep the order of partitions, ignore it.
             deliver_at: the same, as an absolute time.
@@ -153,11 +155,11 @@ class Producer(ClientResource):
         Raises:
             BufferFullError: too many messages wait for space; `drain` waits for it.
         """
-        plain = partition is None and timestamp is None
+        plain = partition is None and timestamp is None and ttl is None
         if plain and expires_at is None and delay is None and deliver_at is None:
             message = encode_common(value, key, headers, None if id is None else only_id(id))
         else:
-            times = timestamp, expires_at, delay, deliver_at
+            times = timestamp, expires_at, delay, deliver_at, ttl
             message = encode(Message(value, key, headers, id, partition, *times))
 
         self._check()

@@ -96,6 +96,11 @@ class Record(NamedTuple):
     """How many times the record was delivered; always 1 for a subscription."""
     late: bool = False
     """With `ordered_within_ms`: a later record of another partition was returned before."""
+    producer_timestamp_us: int = 0
+    """The message's `timestamp`, or the producer's clock when it was sent."""
+    publisher: str | None = None
+    """The principal that has published it, as the leader has verified it. None unless the topic had
+    the setting `store_publisher` then."""
 
     @property
     def place(self) -> str:
@@ -143,6 +148,11 @@ class Record(NamedTuple):
         """When the leader appended the record. Never decreases within a partition."""
         return _EPOCH + timedelta(microseconds=self.timestamp_us)
 
+    @property
+    def producer_timestamp(self) -> datetime:
+        """`producer_timestamp_us` as a time."""
+        return _EPOCH + timedelta(microseconds=self.producer_timestamp_us)
+
     def text(self) -> str:
         """The value as text; empty if there is none. Raises UnicodeDecodeError."""
         return (self.value or b"").decode()
@@ -173,19 +183,18 @@ def call_records(function: Callable[..., int], *arguments: object) -> list[Recor
 def take_records(batch: ctypes.c_void_p) -> list[Record]:
     """Copies the records of a batch, and frees it."""
     try:
-        return decode(batch.value or 0)
+        return decode(batch.value or 0, Texts())
     finally:
         quick.quorate_batch_free(batch)
 
 
-def decode(batch: int) -> list[Record]:
-    """Copies the records of a batch. They stay valid when it is freed."""
+def decode(batch: int, texts: Texts) -> list[Record]:
+    """Copies the records of a batch, which stay valid when it is freed. `texts` begins empty."""
     count = quick.quorate_batch_len(batch)
     if count == 0:
         return []
     # The records are one array.
     first = quick.quorate_batch_at(batch, 0)
-    texts = Texts()
     new, late = tuple.__new__, _abi.RECORD_LATE
     return [
         new(
@@ -204,6 +213,8 @@ def decode(batch: int) -> list[Record]:
                 texts[broker],
                 attempt,
                 flags & late != 0,
+                producer_timestamp_us,
+                texts[publisher] if publisher else None,
             ),
         )
         for (
@@ -223,6 +234,8 @@ def decode(batch: int) -> list[Record]:
             partition,
             attempt,
             flags,
+            producer_timestamp_us,
+            publisher,
         ) in _RECORD.iter_unpack(memory[first : first + count * _RECORD.size])
     ]
 
@@ -246,6 +259,8 @@ def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
         partition,
         attempt,
         flags,
+        producer_timestamp_us,
+        publisher,
     ) = _unpack_record(_MEMORY, address)
     return _new_tuple(
         kind,
@@ -264,5 +279,7 @@ def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
             texts[broker],
             attempt,
             flags & _abi.RECORD_LATE != 0,
+            producer_timestamp_us,
+            Texts()[publisher] if publisher else None,
         ),
     )

@@ -127,6 +127,7 @@ class Spool(ConnectingResource):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        ttl: Duration | None = None,
         expires_at: datetime | None = None,
         delay: Duration | None = None,
         deliver_at: datetime | None = None,
@@ -137,7 +138,7 @@ class Spool(ConnectingResource):
         The arguments are those of `Producer.send`. Raises `SpoolFullError` if the spool has no room
         for `timeout` seconds. If the call is cancelled, the message may be accepted.
         """
-        times = timestamp, expires_at, delay, deliver_at
+        times = timestamp, expires_at, delay, deliver_at, ttl
         message = Message(value, key, headers, id, partition, *times)
         return (await self.send_many([message], timeout=timeout)).start
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import ctypes
 from collections.abc import AsyncIterator, Generator
-from contextlib import suppress
+from functools import partial
+from itertools import islice
 from time import monotonic
 from typing import Any, NamedTuple
 
@@ -17,13 +18,14 @@ from quorate._iterators import AsyncSteps
 from quorate._library import quick
 from quorate._poller import Poller
 from quorate._position import SubscriptionPosition
-from quorate._records import Record, decode, take_records
+from quorate._records import Record, Texts, decode, take_records
 from quorate._time_slice import TimeSlice
 
 # The maximum number of records taken at once; decoding them delays the event loop.
 RECORDS_MAX = 1000
 # How often `position` asks again while a seek is in progress.
 _SEEK_POLL_SECONDS = 0.005
+_EXPIRES = "quorate-expires"
 
 
 class Subscription(ClientResource):
@@ -44,6 +46,8 @@ class Subscription(ClientResource):
         self._slice = TimeSlice()
         # Records that were taken from the library, last one first.
         self._prefetched: list[Record] = []
+        # Whether any record so far has had an expiry.
+        self._has_expiries = False
 
     def _name(self) -> str:
         return repr(self.topic)
@@ -61,7 +65,7 @@ class Subscription(ClientResource):
         return self
 
     async def __anext__(self) -> Record:
-        if self._prefetched and monotonic() < self._slice.end:
+        if self._prefetched and not self._has_expiries and monotonic() < self._slice.end:
             return self._prefetched.pop()
 
         record = await self.next()
@@ -78,11 +82,39 @@ class Subscription(ClientResource):
         limit = _arguments.time_limit(timeout)
         if monotonic() >= self._slice.end:
             await self._slice.renew()
-        if not self._prefetched:
+        while not (record := self._pop(self._prefetched)):
             records = await self._take(RECORDS_MAX, limit)
+            if not records:
+                return None
             # Another task may have taken records meanwhile, which are before these.
             self._prefetched[:0] = records[::-1]
-        return self._prefetched.pop() if self._prefetched else None
+        return record
+
+    def _pop(self, prefetched: list[Record]) -> Record | None:
+        """Removes the next record that has not expired from a list, which threads may share."""
+        while True:
+            try:
+                record = prefetched.pop()
+            except IndexError:
+                return None
+            if not self._has_expiries:
+                return record
+            if current := self._unless_expired(record):
+                return current
+
+    def _pop_up_to(self, prefetched: list[Record], count: int) -> list[Record]:
+        return list(islice(iter(partial(self._pop, prefetched), None), count))
+
+    def _unless_expired(self, record: Record) -> Record | None:
+        expires_at = record._header_text(_EXPIRES)
+        if not (expires_at.isascii() and expires_at.isdigit() and int(expires_at) < 2**64):
+            return record
+
+        topic = record.topic.encode()
+        expiry = quick.quorate_consumer_expiry(self._handle, topic, int(expires_at))
+        if expiry == _abi.EXPIRY_TOMBSTONE:
+            return record._replace(value=None)
+        return None if expiry == _abi.EXPIRY_SKIP else record
 
     def batches(self, max: int = RECORDS_MAX) -> AsyncIterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
@@ -90,7 +122,8 @@ class Subscription(ClientResource):
 
         async def step() -> list[Record] | None:
             await self._slice.renew()
-            return pop_up_to(self._prefetched, count) or await self._take(count, None) or None
+            records = self._pop_up_to(self._prefetched, count)
+            return records or await self._take(count, None) or None
 
         return AsyncSteps(step)
 
@@ -108,10 +141,13 @@ class Subscription(ClientResource):
             return []
 
         self._slice.begin()
+        texts = Texts()
         try:
-            return decode(batch)
+            records = decode(batch, texts)
         finally:
             quick.quorate_batch_free(batch)
+        self._has_expiries |= _EXPIRES in texts.values()
+        return records
 
     async def seek(self, start: _options.Position) -> None:
         """Continues at another position in every partition: `earliest`, `latest`, `offset:N`,
@@ -184,15 +220,6 @@ class Subscription(ClientResource):
         handle = getattr(self, "_handle", None)
         if handle is not None:
             _close(handle)
-
-
-def pop_up_to(prefetched: list[Record], count: int) -> list[Record]:
-    """Removes up to `count` records from the end of a list, which threads may share."""
-    records = []
-    with suppress(IndexError):
-        for _ in range(count):
-            records.append(prefetched.pop())
-    return records
 
 
 def _close(handle: int) -> None:

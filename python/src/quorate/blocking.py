@@ -212,6 +212,7 @@ class Producer(_Resource):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        ttl: Duration | None = None,
         expires_at: datetime | None = None,
         delay: Duration | None = None,
         deliver_at: datetime | None = None,
@@ -226,6 +227,7 @@ class Producer(_Resource):
                 id=id,
                 partition=partition,
                 timestamp=timestamp,
+                ttl=ttl,
                 expires_at=expires_at,
                 delay=delay,
                 deliver_at=deliver_at,
@@ -327,14 +329,13 @@ class Subscription(_Resource):
         self._portal.give_turn()
 
         while True:
-            try:
-                return self._prefetched.pop()
-            except IndexError:
-                records = self._call(self._inner._take(_subscription.RECORDS_MAX, limit))
-                if not records:
-                    return None
-                # Another thread may have taken records meanwhile, which are before these.
-                self._prefetched[:0] = records[::-1]
+            if record := self._inner._pop(self._prefetched):
+                return record
+            records = self._call(self._inner._take(_subscription.RECORDS_MAX, limit))
+            if not records:
+                return None
+            # Another thread may have taken records meanwhile, which are before these.
+            self._prefetched[:0] = records[::-1]
 
     def batches(self, max: int = _subscription.RECORDS_MAX) -> Iterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
@@ -344,7 +345,7 @@ class Subscription(_Resource):
             self._inner._refuse_if_inherited()
             self._portal.give_turn()
 
-            records = _subscription.pop_up_to(self._prefetched, count)
+            records = self._inner._pop_up_to(self._prefetched, count)
             return records or self._call(self._inner._take(count, None)) or None
 
         return Steps(step)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::{AlterTopic as AlterTopicBody, Bounded, Text, TopicAltered, rpc};
 
-use crate::admin::{Admin, LostAnswer, Repeat, valid};
+use crate::admin::{Admin, LostAnswer, Repeat, malformed, valid};
 use crate::config::TopicSettings;
 use crate::error::{Error, Result, in_topic};
 use crate::record::level::AckLevel;
@@ -112,6 +112,11 @@ impl AlterTopic {
         self.set("record_bytes_max", &bytes.to_string())
     }
 
+    /// Whether new records name their [publisher](crate::Record::publisher).
+    pub fn store_publisher(self, stores: bool) -> Self {
+        self.set("store_publisher", &stores.to_string())
+    }
+
     /// Only checks whether the topic can be changed, and says what the change would do. Unlike the
     /// change itself, this also counts the delayed and parked jobs that it would remove.
     pub fn dry_run(mut self) -> Self {
@@ -143,14 +148,17 @@ impl AlterTopic {
             check_with: format!("see its settings: quorate topic describe {}", self.name),
         };
         let op = rpc::ALTER_TOPIC;
-        let altered: TopicAltered = if self.dry_run {
-            self.admin.ask(op, &request).await?
+        let (mut altered, fields): (TopicAltered, _) = if self.dry_run {
+            self.admin.ask_with_fields(op, &request).await?
         } else {
-            let changing = self
-                .admin
-                .change(op, &request, Repeat::Allowed, &lost_answer);
+            let changing =
+                self.admin
+                    .change_with_fields(op, &request, Repeat::Allowed, &lost_answer);
             changing.await?
         };
+        fields
+            .complete([&mut altered.settings])
+            .map_err(malformed)?;
 
         let mut effects: Vec<_> = altered.effects.iter().map(Text::to_string).collect();
         let sets_limit = self.changes.iter().any(|(name, _)| match name.as_str() {

@@ -13,7 +13,9 @@ use std::sync::Arc;
 
 use quorate_protocol::internal::micros_of;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{ErrorCode, Offset, REDRIVE_TOPIC_PREFIX, TopicInfo, TopicName};
+use quorate_protocol::{
+    ErrorCode, ORIGINAL_PUBLISHER_HEADER, Offset, REDRIVE_TOPIC_PREFIX, TopicInfo, TopicName,
+};
 
 use crate::admin::group_changes::partly;
 use crate::admin::{Admin, RecordAddress};
@@ -410,6 +412,9 @@ impl RedriveDeadLetters {
         let mut copy = dead_letter::copy(letter)
             .derived(letter, ID_NUMBER)
             .header(REDRIVE_HEADER, mark);
+        if let Some(publisher) = letter.headers.get(ORIGINAL_PUBLISHER_HEADER) {
+            copy = copy.header_from(ORIGINAL_PUBLISHER_HEADER, publisher);
+        }
 
         let exists = topic
             .partitions

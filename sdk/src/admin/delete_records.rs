@@ -86,7 +86,7 @@ impl DeleteRecords {
         let request = DeleteRecordsBody {
             name: valid(&self.topic)?.to_text(),
             partition: self.partition.map(PartitionId::new),
-            before: self.before.to_wire(core.clock.wall_micros()),
+            before: self.before.to_wire(core.cluster_clock.micros()),
             dry_run: self.dry_run,
         };
 

@@ -148,7 +148,8 @@ impl ResetGroup {
         let scope = admin
             .survey_of(group_name(&self.name)?, topic, true)
             .await?;
-        let start = self.start.to_wire(admin.handle.core.clock.wall_micros());
+        admin.handle.core.check_start(self.start).await?;
+        let start = self.start.to_wire(admin.handle.core.cluster_clock.micros());
         let survey = admin.survey(&scope).await?;
         let links = self.brokers(&survey)?;
         // The positions of one topic always fit an answer.

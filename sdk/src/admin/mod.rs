@@ -77,9 +77,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::internal::{Backoff, millis_u32};
 use quorate_protocol::{
-    Blob, Body, BrokerId, DecodeError, DescribeTopic, ErrorCode, Kind, ListTopicPage, ListTopics,
-    Op, OpEffect, OpSpec, Outcome, PartitionId, Request, Rpc, StreamOpen, StreamType, TaggedFields,
-    TaggedReply, Text, TopicId, TopicList, TopicName, rpc,
+    Blob, Body, Bounded, BrokerId, DecodeError, DescribeTopic, ErrorCode, Kind, ListTopicPage,
+    ListTopics, Op, OpEffect, OpSpec, Outcome, PartitionId, Request, Rpc, StreamOpen, StreamType,
+    TaggedFields, TaggedReply, Text, TopicId, TopicList, TopicName, rpc,
 };
 
 use crate::client_handle::ClientHandle;
@@ -182,10 +182,18 @@ impl Admin {
 
     /// The list of topics: one reply, or several if it does not fit one frame.
     pub(crate) async fn topic_pages(&self) -> Result<Vec<(TopicList, TaggedFields)>> {
+        let complete = |(list, fields): (TopicList, TaggedFields)| {
+            let mut topics = list.topics.into_vec();
+            let settings = topics.iter_mut().map(|topic| &mut topic.settings);
+            fields.complete(settings).map_err(malformed)?;
+            let topics = Bounded::clipped(topics);
+            Ok::<_, Error>((TopicList { topics }, fields))
+        };
+
         let question = ListTopics { internal: false };
         match self.ask_with_fields(rpc::LIST_TOPICS, &question).await {
             Err(error) if error.code() == ErrorCode::INVALID_ARGUMENT => {}
-            whole => return Ok(vec![whole?]),
+            whole => return Ok(vec![complete(whole?)?]),
         }
         let (mut pages, mut after) = (Vec::new(), Some(Text::default()));
         while let Some(name) = after {
@@ -195,7 +203,7 @@ impl Admin {
                 .await?;
             let last = list.topics.get(ListTopicPage::TOPICS - 1);
             after = last.map(|topic| topic.name.clone());
-            pages.push((list, fields));
+            pages.push(complete((list, fields))?);
         }
         Ok(pages)
     }
@@ -220,10 +228,12 @@ impl Admin {
         let question = DescribeTopic {
             name: valid(name)?.to_text(),
         };
-        let (described, fields) = self
+        let (mut described, fields) = self
             .ask_with_fields(rpc::DESCRIBE_TOPIC, &question)
             .await
             .map_err(|error| error.in_topic(name))?;
+        let settings = [&mut described.summary.settings];
+        fields.complete(settings).map_err(malformed)?;
         let description = TopicDescription {
             summary: TopicSummary::from(&described.summary),
             partitions: described
@@ -259,11 +269,6 @@ impl Admin {
         })
     }
 
-    /// The clock of a broker, counted on from the start of its connection.
-    pub(crate) async fn broker_time_us(&self) -> Result<u64> {
-        Ok(self.handle.core.pool.any_in_time().await?.broker_time_us())
-    }
-
     /// Sends a request that changes nothing, and repeats it with another broker if it fails.
     pub(crate) async fn ask<Question: Body, Answer: Body>(
         &self,
@@ -295,9 +300,20 @@ impl Admin {
         repeat: Repeat,
         lost_answer: &LostAnswer,
     ) -> Result<Answer> {
+        let changing = self.change_with_fields(op, question, repeat, lost_answer);
+        Ok(changing.await?.0)
+    }
+
+    /// Like [`change`](Self::change), with the tagged fields of the reply.
+    async fn change_with_fields<Question: Body, Answer: Body>(
+        &self,
+        op: Rpc<Question, Answer>,
+        question: &Question,
+        repeat: Repeat,
+        lost_answer: &LostAnswer,
+    ) -> Result<(Answer, TaggedFields)> {
         let mut sent = SendState::default();
         let asked = self.ask_in_time(op, question, repeat, &mut sent).await;
-        let asked = asked.map(|(answer, _)| answer);
         asked.map_err(|error| {
             if sent.maybe_applied {
                 error.with_unknown_outcome(&lost_answer.maybe_done, &lost_answer.check_with)

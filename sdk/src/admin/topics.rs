@@ -133,6 +133,12 @@ impl CreateTopic {
         self
     }
 
+    /// Whether records name their [publisher](crate::Record::publisher). Default: false.
+    pub fn store_publisher(mut self, stores: bool) -> Self {
+        self.options.settings.store_publisher = stores;
+        self
+    }
+
     /// Succeeds even if the topic exists already. The client then needs no right to create it, only
     /// one to see it, such as `publish` or `consume`.
     pub fn if_not_exists(mut self) -> Self {
@@ -212,7 +218,11 @@ impl CreateTopic {
             maybe_done: format!("the topic `{}` may have been created", self.name),
             check_with: how_to_check(&self.name),
         };
-        let op = rpc::CREATE_TOPIC;
+        let op = if request.settings.store_publisher {
+            rpc::CREATE_PUBLISHER_TOPIC
+        } else {
+            rpc::CREATE_TOPIC
+        };
         let created: TopicCreated = if self.dry_run {
             self.admin.ask(op, &request).await?
         } else {

@@ -344,6 +344,20 @@ impl Client {
         self.handle.core.pool.state()
     }
 
+    /// The time by the cluster's clock, or before the first connection by that of this machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cluster_time(&self) -> std::time::SystemTime {
+        crate::runtime::clock::time_of(self.handle.core.cluster_clock.micros())
+    }
+
+    /// What a subscription would return now for a record that it has returned earlier.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unless_expired(&self, record: Record) -> Option<Record> {
+        self.handle.core.expiry(&record.topic).apply(record)
+    }
+
     /// Counters since the start of the client. Does not wait.
     #[must_use]
     pub fn stats(&self) -> Stats {

@@ -42,7 +42,7 @@ pub(crate) struct GroupOptions {
     pub(crate) commit: Commit,
     pub(crate) commit_interval: Duration,
     /// Where the group begins if it does not exist yet.
-    from: Option<Start>,
+    pub(crate) from: Option<Start>,
     /// The other shared settings that were set, in their text form.
     settings: Vec<(String, String)>,
 }
@@ -180,7 +180,7 @@ impl GroupOptions {
             }
             "commit" => self.commit = parse::word(text, Self::COMMITS)?,
             "commit_interval_ms" => self.commit_interval = parse::duration(text, MILLISECOND)?,
-            "from" => self.start_at(Start::parse_with_unit(text)?)?,
+            "from" => self.start_at(Start::parse_for_group(text)?)?,
             shared if GroupSettings::has(shared) => self.share(shared, text.to_owned())?,
             _ => return Ok(false),
         }
@@ -211,15 +211,15 @@ impl GroupOptions {
         Ok(())
     }
 
-    /// The shared settings that this member expects. `wall_micros` is the current time.
-    pub(crate) fn expected(&self, wall_micros: u64) -> Bounded<GroupSetting, 16> {
-        let from = self.from.map(
-            |from| match WireStart::try_from(from.to_wire(wall_micros)) {
+    /// The shared settings that this member expects. `now_us` is the cluster's time.
+    pub(crate) fn expected(&self, now_us: u64) -> Bounded<GroupSetting, 16> {
+        let from = self
+            .from
+            .map(|from| match WireStart::try_from(from.to_wire(now_us)) {
                 Ok(WireStart::Latest) => GroupStart::Latest,
                 Ok(WireStart::Time(micros)) => GroupStart::Time(micros),
                 _ => GroupStart::Earliest,
-            },
-        );
+            });
         let from = from.map(|from| ("from".to_owned(), from.to_string()));
         let settings = self.settings.iter().cloned().chain(from);
         Bounded::clipped(settings.map(|(name, value)| GroupSetting {

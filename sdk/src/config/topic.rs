@@ -55,6 +55,8 @@ pub struct TopicSettings {
     pub segment_age: Duration,
     /// The largest record, in bytes.
     pub record_bytes_max: u32,
+    /// Whether new records name their [publisher](crate::Record::publisher).
+    pub store_publisher: bool,
 }
 
 impl From<&SettingsBody> for TopicSettings {
@@ -76,6 +78,7 @@ impl From<&SettingsBody> for TopicSettings {
             dedup_ids_max: settings.dedup_ids_max,
             segment_age: Duration::from_millis(settings.segment_age_ms),
             record_bytes_max: settings.record_bytes_max,
+            store_publisher: settings.store_publisher,
         }
     }
 }
@@ -104,6 +107,7 @@ impl TopicSettings {
             dedup_ids_max: self.dedup_ids_max,
             segment_age_ms: millis(self.segment_age),
             record_bytes_max: self.record_bytes_max,
+            store_publisher: self.store_publisher,
         }
     }
 }
@@ -152,6 +156,10 @@ impl TopicOptions {
             "record_bytes_max" => {
                 let size = parse::bytes_between(text, 1 << 10, 8 << 20)?;
                 self.settings.record_bytes_max = u32::try_from(size).unwrap_or(u32::MAX);
+            }
+            "store_publisher" => {
+                self.settings.store_publisher =
+                    parse::word(text, &[("true", true), ("false", false)])?
             }
             _ => return Ok(false),
         }

@@ -1,14 +1,14 @@
 //! The control stream of one connection: matches replies with requests, applies topology updates,
 //! and detects a broker that does not answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Blob, ErrorCode, GoAway, GoAwayReason, Kind, Outcome, Ping, Pong, Reply, Request,
+    Blob, ErrorCode, GoAway, GoAwayReason, Kind, Outcome, Ping, Pong, Reply, Request, TimeMark,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Sleep, sleep};
@@ -19,7 +19,7 @@ use crate::connection::link::{Call, Link};
 use crate::connection::liveness::{CHECK_INTERVAL, Liveness, LivenessCheck};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
-use crate::runtime::clock::Clock;
+use crate::runtime::cluster_clock::ClusterClock;
 use crate::timeouts::congested_time::extended_limit;
 use crate::topology::Topology;
 
@@ -42,13 +42,15 @@ pub(super) struct Control {
     pub(super) topology: Arc<Topology>,
     pub(super) events: EventBus,
     pub(super) keepalive: Duration,
-    pub(super) clock: Clock,
+    pub(super) clock: ClusterClock,
 }
 
 #[derive(Debug, Default)]
 struct Pending {
     /// The congested time of the client at the first unanswered ping.
     congested_before: Duration,
+    /// When the pings without a Pong were sent.
+    pings: VecDeque<Duration>,
     next: u64,
     waiting: BTreeMap<u64, oneshot::Sender<Result<Bytes>>>,
 }
@@ -100,7 +102,7 @@ impl Control {
                 break self.link.explain(error);
             }
         };
-        self.link.close("control stream ended");
+        self.link.fail(&end);
         for (_, waiting) in pending.waiting {
             // The broker may have carried out the request. The caller may have stopped waiting.
             let unanswered = end.clone().with_outcome(Outcome::Unknown);
@@ -110,7 +112,7 @@ impl Control {
     }
 
     fn until_ping(&self) -> Sleep {
-        let now = Duration::from_micros(self.clock.wall_micros());
+        let now = Duration::from_micros(self.clock.own.wall_micros());
         sleep(ping_wait(now, self.keepalive))
     }
 
@@ -168,6 +170,7 @@ impl Control {
             return Err(Error::new(ErrorCode::CONNECT, message));
         }
         *unanswered += 1;
+        pending.pings.push_back(self.clock.own.monotonic());
         let nonce = u64::from(*unanswered);
         self.sender.send(&Ping { nonce }).await
     }
@@ -184,6 +187,14 @@ impl Control {
                 let Ping { nonce } = frame.decode()?;
                 self.sender.send(&Pong { nonce }).await?;
             }
+            // It precedes each Pong.
+            Kind::TIME_MARK => {
+                let TimeMark { time } = frame.decode()?;
+                if let Some(asked) = pending.pings.front() {
+                    self.clock.observe(time.micros(), *asked);
+                }
+            }
+            Kind::PONG => drop(pending.pings.pop_front()),
             Kind::TOPOLOGY_UPDATE => self.topology.update(&frame.decode()?),
             Kind::GO_AWAY => self.go_away(&frame.decode()?),
             _ => {}

@@ -9,8 +9,8 @@ use quorate_net::connecting::while_receiving;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message, OLDEST_RELEASE,
-    PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
+    FEATURE_PUBLISHERS, FEATURE_TIME, Hello, HelloAck, HelloReject, InstanceId, Kind, Limits,
+    Message, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -23,8 +23,8 @@ use crate::connection::control::Control;
 use crate::connection::endpoint::{Endpoints, host_of};
 use crate::connection::environment::Environment;
 use crate::connection::failure::{
-    advertised, connection_error, refused_connection, slow_handshake, unreached, unresolved,
-    wrong_broker,
+    Remote, advertised, connection_error, refused_connection, slow_handshake, unreached,
+    unresolved, wrong_broker,
 };
 use crate::connection::frames::{FrameReceiver, FrameSender};
 use crate::connection::identity::{Identity, IdentityLoader};
@@ -36,7 +36,7 @@ use crate::connection::validity::renewal_help;
 use crate::error::{Error, Result};
 use crate::event::EventBus;
 use crate::runtime::client_runtime::{ClientRuntime, in_context_of};
-use crate::runtime::clock::Clock;
+use crate::runtime::cluster_clock::ClusterClock;
 use crate::timeouts::congested_time::CongestedTime;
 use crate::topology::Topology;
 
@@ -79,7 +79,7 @@ pub(crate) struct Dialer {
     options: ClientOptions,
     crypto: Arc<CryptoProvider>,
     identity: IdentityLoader,
-    clock: Clock,
+    clock: ClusterClock,
     endpoints: Endpoints,
     routes: NameDialer,
     tunnels: Option<Tunnels>,
@@ -111,6 +111,7 @@ impl Dialer {
     pub(crate) fn new(
         options: ClientOptions,
         environment: Environment,
+        clock: ClusterClock,
         instance: InstanceId,
         topology: Arc<Topology>,
         events: EventBus,
@@ -126,7 +127,7 @@ impl Dialer {
             options,
             crypto: Arc::clone(&environment.crypto),
             identity: IdentityLoader::default(),
-            clock: executor.start_clock(environment.wall),
+            clock,
             routes,
             endpoints: Endpoints::new(environment),
             executor,
@@ -204,7 +205,7 @@ impl Dialer {
         if code != ErrorCode::CERTIFICATE_EXPIRED {
             return error;
         }
-        let now = i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX);
+        let now = i64::try_from(self.clock.own.wall_micros() / 1_000_000).unwrap_or(i64::MAX);
         let (cause, help) = identity.validity.explain_refusal(now);
         let cert_file = match &self.options.cert {
             Some(PemSource::File(path)) => Some(path.as_path()),
@@ -391,22 +392,19 @@ impl Dialer {
         identity: &Identity,
         through: Option<&InheritedTunnel>,
     ) -> Result<Dialled> {
-        let address: Arc<str> = Arc::from(server);
+        let remote = Arc::new(Remote::new(server));
         let limits = Limits {
             batch_bytes_max: BATCH_BYTES_MAX,
             established: false,
         };
         let opened = connection.open_bi().await;
         let (send, receive) = opened.map_err(|reason| connection_error(server, &reason))?;
-        let mut sender = FrameSender::new(connection.clone(), send, Arc::clone(&address), None);
-        let mut receiver = FrameReceiver::new(
-            receive,
-            Arc::clone(&address),
-            limits,
-            self.congested.clone(),
-        );
+        let mut sender = FrameSender::new(connection.clone(), send, Arc::clone(&remote), None);
+        let mut receiver =
+            FrameReceiver::new(receive, Arc::clone(&remote), limits, self.congested.clone());
         sender.set_priority(crate::connection::PRIORITY_CONTROL);
         let hello = self.hello(identity);
+        let asked = self.clock.own.monotonic();
         let answered = async {
             sender.send(&hello).await?;
             receiver.next().await
@@ -429,11 +427,12 @@ impl Dialer {
             tunnel.check(&ack)?;
         }
         self.cluster.check(server, &ack, &mut receiver).await?;
+        self.clock.observe(ack.now.micros(), asked);
         receiver.set_limits(RECEIVED);
         let (calls, waiting_calls) = mpsc::channel(REQUESTS_MAX);
         let link = Link::new(
             connection.clone(),
-            address,
+            remote,
             identity,
             &ack,
             calls,
@@ -450,7 +449,7 @@ impl Dialer {
             topology: Arc::clone(&self.topology),
             events: self.events.clone(),
             keepalive,
-            clock: self.clock,
+            clock: self.clock.clone(),
         };
         Ok(Dialled { link, ack, control })
     }
@@ -461,7 +460,11 @@ impl Dialer {
         Hello {
             min_version: PROTOCOL_VERSION,
             max_version: PROTOCOL_VERSION,
-            features: REQUIRED_FEATURES | FEATURE_CLUSTER_ID | renewal,
+            features: REQUIRED_FEATURES
+                | FEATURE_CLUSTER_ID
+                | FEATURE_PUBLISHERS
+                | FEATURE_TIME
+                | renewal,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,
@@ -534,6 +537,7 @@ fn hello_rejected(server: &str, reject: &HelloReject) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::clock::Clock;
 
     #[tokio::test]
     async fn refused_certificates_name_their_context() {
@@ -546,6 +550,7 @@ mod tests {
         let dialer = Dialer::new(
             options,
             Environment::default(),
+            ClusterClock::new(Clock::start(None)),
             InstanceId::new(1),
             Arc::new(Topology::new(events.clone())),
             events,

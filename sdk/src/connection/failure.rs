@@ -4,6 +4,7 @@
 //! refusal therefore arrives as the close reason of the connection; errors of its streams do not
 //! contain it.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quinn::ConnectionError;
@@ -30,6 +31,32 @@ const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
 /// The help for a connection that was not complete in time.
 pub(super) const BUSY_LINK_HELP: &str =
     "if the link is busy, try again, use fewer clients, or raise client.connect_timeout_ms";
+
+/// The other end of a connection, which the connection's streams share.
+#[derive(Debug)]
+pub(super) struct Remote {
+    /// `host:port` as dialled.
+    pub(super) address: Arc<str>,
+    /// Why this client has given the connection up. QUIC tells the streams only that it has.
+    pub(super) failure: OnceLock<Error>,
+}
+
+impl Remote {
+    pub(super) fn new(address: &str) -> Self {
+        Self {
+            address: Arc::from(address),
+            failure: OnceLock::new(),
+        }
+    }
+
+    /// The error for the end of the connection.
+    pub(super) fn end_error(&self, reason: &ConnectionError) -> Error {
+        match (reason, self.failure.get()) {
+            (ConnectionError::LocallyClosed, Some(failure)) => failure.clone(),
+            _ => connection_error(&self.address, reason),
+        }
+    }
+}
 
 /// The error for the end of a connection with `address`.
 pub(super) fn connection_error(address: &str, reason: &ConnectionError) -> Error {

@@ -17,7 +17,7 @@ use quorate_net::wake_gate::WakeGate;
 use quorate_protocol::{ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Limits, Message};
 use tokio::sync::Notify;
 
-use crate::connection::failure::connection_error;
+use crate::connection::failure::Remote;
 use crate::error::{Error, Result};
 use crate::timeouts::congested_time::CongestedTime;
 use crate::timeouts::silence::SilenceTimer;
@@ -46,7 +46,7 @@ impl Frame {
 #[derive(Debug)]
 pub(crate) struct FrameReceiver {
     stream: RecvStream,
-    address: Arc<str>,
+    remote: Arc<Remote>,
     limits: Limits,
     /// The task of a stream also wakes for other reasons, such as a new message to send.
     gate: WakeGate,
@@ -65,13 +65,13 @@ pub(crate) struct FrameReceiver {
 impl FrameReceiver {
     pub(super) fn new(
         stream: RecvStream,
-        address: Arc<str>,
+        remote: Arc<Remote>,
         limits: Limits,
         congested: CongestedTime,
     ) -> Self {
         Self {
             stream,
-            address,
+            remote,
             limits,
             gate: WakeGate::default(),
             chunks: VecDeque::new(),
@@ -108,7 +108,9 @@ impl FrameReceiver {
                         "a frame of the unknown kind {:?} must not be skipped",
                         frame.header.kind
                     );
-                    return Err(Error::new(ErrorCode::UNKNOWN_FRAME, message).at(&self.address));
+                    return Err(
+                        Error::new(ErrorCode::UNKNOWN_FRAME, message).at(&self.remote.address)
+                    );
                 }
             }
             if !self.fill().await? {
@@ -132,7 +134,7 @@ impl FrameReceiver {
             return Ok(None);
         }
         let message = "the stream ended inside a frame";
-        Err(Error::new(ErrorCode::MALFORMED, message).at(&self.address))
+        Err(Error::new(ErrorCode::MALFORMED, message).at(&self.remote.address))
     }
 
     /// The next frame, if all of it has arrived.
@@ -177,8 +179,9 @@ impl FrameReceiver {
             return Ok(None);
         }
 
-        let header = FrameHeader::parse(&self.header_bytes, &self.limits)
-            .map_err(|error| Error::new(error.code(), error.to_string()).at(&self.address))?;
+        let header = FrameHeader::parse(&self.header_bytes, &self.limits).map_err(|error| {
+            Error::new(error.code(), error.to_string()).at(&self.remote.address)
+        })?;
         self.header_filled = 0;
         self.header = Some(header);
         self.body = BytesMut::with_capacity(header.body_len_usize().min(FIRST_BYTES_MAX));
@@ -189,9 +192,9 @@ impl FrameReceiver {
     async fn fill(&mut self) -> Result<bool> {
         match poll_fn(|context| self.poll_read(context)).await {
             Ok(has_read) => Ok(has_read),
-            Err(ReadError::Reset(code)) => Err(reset(&self.address, code)),
-            Err(ReadError::ConnectionLost(reason)) => Err(connection_error(&self.address, &reason)),
-            Err(error) => Err(Error::closed("stream").at(&self.address).at(error)),
+            Err(ReadError::Reset(code)) => Err(reset(&self.remote.address, code)),
+            Err(ReadError::ConnectionLost(reason)) => Err(self.remote.end_error(&reason)),
+            Err(error) => Err(Error::closed("stream").at(&self.remote.address).at(error)),
         }
     }
 
@@ -265,7 +268,7 @@ pub(super) fn total_busy_time(connection: &Connection) -> Duration {
 pub(crate) struct FrameSender {
     connection: Connection,
     stream: SendStream,
-    address: Arc<str>,
+    remote: Arc<Remote>,
     /// Tells the control task that the broker has something to acknowledge. None for the control
     /// stream.
     activity: Option<Arc<Notify>>,
@@ -275,13 +278,13 @@ impl FrameSender {
     pub(super) fn new(
         connection: Connection,
         stream: SendStream,
-        address: Arc<str>,
+        remote: Arc<Remote>,
         activity: Option<Arc<Notify>>,
     ) -> Self {
         Self {
             connection,
             stream,
-            address,
+            remote,
             activity,
         }
     }
@@ -360,9 +363,9 @@ impl FrameSender {
 
     fn failed(&self, error: WriteError) -> Error {
         match error {
-            WriteError::Stopped(code) => reset(&self.address, code),
-            WriteError::ConnectionLost(reason) => connection_error(&self.address, &reason),
-            error => Error::closed("stream").at(&self.address).at(error),
+            WriteError::Stopped(code) => reset(&self.remote.address, code),
+            WriteError::ConnectionLost(reason) => self.remote.end_error(&reason),
+            error => Error::closed("stream").at(&self.remote.address).at(error),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
-use quorate_protocol::internal::{micros, millis_u32};
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CERTIFICATES, ForCaller, HelloAck, Kind, Limits, Op,
     Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, Text,
@@ -15,7 +15,7 @@ use quorate_protocol::{
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::failure::connection_error;
+use crate::connection::failure::Remote;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender, total_busy_time};
 use crate::connection::identity::Identity;
 use crate::connection::liveness::{Traffic, acknowledged_frames};
@@ -54,8 +54,8 @@ pub(crate) struct Link {
     pub(crate) principal: Arc<str>,
     /// The hash of the identity files that the connection was opened with.
     pub(crate) identity: u64,
-    /// The clock of the broker in its HelloAck, and the time since that arrived.
-    greeted: (u64, Clock),
+    remote: Arc<Remote>,
+    clock: Clock,
     /// Whether the broker renews certificates.
     pub(crate) renews_certificates: bool,
     executor: ClientRuntime,
@@ -152,15 +152,9 @@ impl From<Error> for Rejected {
 }
 
 impl Link {
-    /// The clock of the broker, in microseconds since the Unix epoch.
-    pub(crate) fn broker_time_us(&self) -> u64 {
-        let (then_us, since) = self.greeted;
-        then_us.saturating_add(micros(since.monotonic()))
-    }
-
     pub(super) fn new(
         connection: quinn::Connection,
-        address: Arc<str>,
+        remote: Arc<Remote>,
         identity: &Identity,
         ack: &HelloAck,
         calls: mpsc::Sender<Call>,
@@ -184,7 +178,8 @@ impl Link {
         Self {
             connection,
             tunnel: OnceLock::new(),
-            address,
+            address: Arc::clone(&remote.address),
+            remote,
             broker: ack.broker,
             name,
             cluster: Arc::from(ack.cluster.as_str()),
@@ -193,7 +188,7 @@ impl Link {
             // Certificates count in whole seconds.
             ends_with_certificate: end + Duration::from_secs(1) >= *identity.validity.range().end(),
             expiring: CancellationToken::new(),
-            greeted: (ack.now.micros(), executor.start_clock(None)),
+            clock: executor.start_clock(None),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             executor,
             congested,
@@ -319,8 +314,7 @@ impl Link {
         };
 
         // A large reply on a narrow link counts as congestion, which extends the limit.
-        let (_, clock) = self.greeted;
-        let silence = SilenceTimer::start(clock, self.congested.clone());
+        let silence = SilenceTimer::start(self.clock, self.congested.clone());
         let Some(reply) = silence.within(&self.executor, timeout, exchange).await else {
             let message = format!("{} did not answer within {timeout:?}", self.address);
             return Err(Error::new(ErrorCode::TIMEOUT, message).with_outcome(Outcome::Unknown));
@@ -429,17 +423,17 @@ impl Link {
             .connection
             .open_bi()
             .await
-            .map_err(|reason| connection_error(&self.address, &reason))?;
+            .map_err(|reason| self.remote.end_error(&reason))?;
         let activity = Some(Arc::clone(&self.activity));
         let mut sender = FrameSender::new(
             self.connection.clone(),
             send,
-            Arc::clone(&self.address),
+            Arc::clone(&self.remote),
             activity,
         );
         let receiver = FrameReceiver::new(
             receive,
-            Arc::clone(&self.address),
+            Arc::clone(&self.remote),
             RECEIVED,
             self.congested.clone(),
         );
@@ -464,7 +458,7 @@ impl Link {
     /// Why the connection ended or is ending.
     pub(crate) fn end_error(&self) -> Error {
         match self.connection.close_reason() {
-            Some(reason) => connection_error(&self.address, &reason),
+            Some(reason) => self.remote.end_error(&reason),
             None => Error::new(ErrorCode::CONNECT, "the connection is ending").at(&self.address),
         }
     }
@@ -472,7 +466,7 @@ impl Link {
     /// Waits for the end of the connection. Returns why it ended.
     pub(super) async fn closed(&self) -> Error {
         let reason = self.connection.closed().await;
-        connection_error(&self.address, &reason)
+        self.remote.end_error(&reason)
     }
 
     /// Closes the connection. The result says whether the close frame has left.
@@ -483,6 +477,15 @@ impl Link {
 
         self.close(why);
         move || was_closed || connection.stats().udp_tx.datagrams > before
+    }
+
+    /// Closes a connection that has failed. Its streams report the cause, unless a caller would
+    /// then not try another connection.
+    pub(super) fn fail(&self, cause: &Error) {
+        if cause.code() == ErrorCode::CONNECT {
+            self.remote.failure.get_or_init(|| cause.clone());
+        }
+        self.close("control stream ended");
     }
 
     /// Closes the connection and all its streams.

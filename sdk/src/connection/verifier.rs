@@ -14,6 +14,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use crate::config::BrokerCheck;
 use crate::connection::environment::Environment;
 use crate::connection::identity::{Identity, spiffe_name};
+use crate::connection::validity::Validity;
 
 /// When a certificate must name the host that was dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +89,11 @@ impl ServerCertVerifier for BrokerVerifier {
         let now = self.wall.map_or(now, |wall| {
             UnixTime::since_unix_epoch(Duration::from_micros(wall()))
         });
+        // A certificate that the CA has issued proves that its first moment has come. Without this,
+        // a clock that is behind would lock this client out after each renewal of a broker.
+        let begin = Validity::of(end_entity).map_or(Duration::ZERO, |leaf| *leaf.range().start());
+        let now = now.max(UnixTime::since_unix_epoch(begin));
+
         let verified = match &self.without_name {
             Some((roots, algorithms)) => {
                 let leaf = ParsedCertificate::try_from(end_entity)?;

@@ -60,6 +60,7 @@ pub(crate) struct BatchReader {
     timestamp: SystemTime,
     base_timestamp_us: u64,
     has_ids: bool,
+    publisher: Option<Arc<str>>,
     /// A later record of another partition was returned before.
     pub(super) late: bool,
     pub(super) expiry: Option<Expiry>,
@@ -92,6 +93,7 @@ impl BatchReader {
             timestamp: time_of(batch.append_time().micros()),
             base_timestamp_us: batch.base_timestamp_us(),
             has_ids: attributes.has_ids,
+            publisher: batch.publisher().map(Arc::from),
             late: false,
             expiry: None,
             origin,
@@ -173,7 +175,7 @@ impl BatchReader {
     }
 
     pub(super) fn unless_expired(&self, record: Record) -> Option<Record> {
-        match self.expiry {
+        match &self.expiry {
             Some(expiry) => expiry.apply(record),
             None => Some(record),
         }
@@ -231,7 +233,9 @@ impl BatchReader {
                 ),
             },
             broker: Arc::clone(&self.origin.broker),
+            publisher: self.publisher.clone(),
             late: self.late,
+            tombstone_at_expiry: false,
         }
     }
 

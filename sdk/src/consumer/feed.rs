@@ -248,7 +248,7 @@ impl Feed {
         }
         let leader = attempts.leader(self.partition_ref())?;
         let time_has_come = self.progress.ends_at_a_time()
-            && self.progress.until_us <= self.core.clock.wall_micros();
+            && self.progress.until_us <= self.core.cluster_clock.micros();
         if time_has_come || self.ends_at_unconfirmed_tail() {
             // Records that are appended from now on are later. The leader confirms the latest
             // offset with a majority, so no earlier record is missing.
@@ -380,7 +380,7 @@ impl Feed {
             stream.receiver.report_to(&silence);
         }
         let moved = source.change(&core, partition_ref, stream.broker, &silence);
-        let time_reached = core.clock.wall_reaches(self.progress.until_us);
+        let time_reached = core.cluster_clock.reaches(self.progress.until_us);
         let check = sleep(CHECK_INTERVAL);
         tokio::pin!(moved, time_reached, check);
         let mut moved = gated(moved);

@@ -41,7 +41,7 @@ pub(super) struct FollowedTopic {
 /// Follows partitions, and returns their records in turn or in the order of their times.
 #[derive(Debug)]
 pub(super) struct MergedPartitions {
-    core: Arc<Core>,
+    pub(super) core: Arc<Core>,
     pub(super) options: SubscribeOptions,
     pub(super) signals: Arc<SubscriptionSignals>,
     pub(super) readers: Vec<PartitionReader>,
@@ -94,15 +94,15 @@ impl MergedPartitions {
             &self.signals,
             &self.prefetch,
         ));
-        let wall_micros = self.core.clock.wall_micros();
+        let now_us = self.core.cluster_clock.micros();
         let filter = &self.options.filter;
         let feed = Feed {
             core: Arc::clone(&self.core),
             topic: Arc::clone(&topic.name),
             topic_id: topic.id,
             queue: Arc::clone(&queue),
-            start: start.to_wire(wall_micros),
-            until: self.options.until.to_wire(wall_micros),
+            start: start.to_wire(now_us),
+            until: self.options.until.to_wire(now_us),
             filter: (!filter.is_empty()).then(|| filter.clone()),
             on_truncated: self.options.on_truncated,
             when_slow: self.options.when_slow,

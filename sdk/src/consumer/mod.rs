@@ -345,6 +345,7 @@ impl Subscription {
             return Err(Error::closed("subscription"));
         }
 
+        start.check(self.merged.core.cluster_clock.micros())?;
         let earlier = self.restart_at(start);
         match self.wait_until_accepted().await {
             Err(late) if late.code() == ErrorCode::TIMEOUT => {

@@ -144,7 +144,7 @@ impl PartitionReader {
                 match BatchReader::new(origin, batch, from, until) {
                     Ok(mut reader) => {
                         reader.late = self.late;
-                        reader.expiry = self.expiry;
+                        reader.expiry.clone_from(&self.expiry);
                         let decompressed = reader.decompressed_len();
                         self.is_oversized =
                             decompressed > 0 && decompressed > self.queue.share.window();

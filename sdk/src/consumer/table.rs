@@ -70,14 +70,14 @@ impl Table {
     #[must_use]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Record> {
         let found = self.inner.records.read().get(key.as_ref()).cloned();
-        let now = self.inner.handle.core.clock.wall_micros_coarse();
+        let now = self.inner.handle.core.cluster_clock.micros();
         found.filter(|record| !record.is_expired(now))
     }
 
     /// All records, in the order of their keys.
     #[must_use]
     pub fn records(&self) -> Vec<Record> {
-        let now = self.inner.handle.core.clock.wall_micros_coarse();
+        let now = self.inner.handle.core.cluster_clock.micros();
         let records = self.inner.records.read();
         let live = records.values().filter(|record| !record.is_expired(now));
         live.cloned().collect()

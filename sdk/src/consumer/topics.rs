@@ -97,6 +97,7 @@ impl SubscribeTopics {
             let message = format!("a subscription has at most {PATTERNS_MAX} names of topics");
             return Err(Error::invalid(message));
         }
+        self.handle.core.check_start(self.options.from).await?;
         for (option, is_set) in [
             ("partitions", !self.options.partitions.is_empty()),
             ("position", self.options.position.is_some()),
@@ -367,7 +368,7 @@ impl TopicsSubscription {
 
     /// Follows the partitions of a topic that are new, and with `retries` those that were refused.
     fn follow(&mut self, topic: &TopicInfo, start: Start, retries: bool) {
-        let now_us = self.handle.core.clock.wall_micros();
+        let now_us = self.handle.core.cluster_clock.micros();
         let followed = self.topics.entry(topic.id).or_default();
         let topic_ref = FollowedTopic {
             name: Arc::from(topic.name.as_str()),

@@ -196,6 +196,11 @@ impl Copies {
         let maybe_done = format!("the copy `{name}` may have been created");
         let created = self.change(rpc::CREATE_COPY, &request, maybe_done).await;
         let created = created.map_err(|error| error.in_topic(name))?;
+        // The request has no field for it. Nothing is published to the copy before its promotion.
+        if source.settings.store_publisher {
+            let admin = Admin::new(&self.handle);
+            admin.alter_topic(name).store_publisher(true).await?;
+        }
         Ok(CreatedTopic {
             topic: name.to_owned(),
             id: created.id,

@@ -69,8 +69,7 @@ impl Admin {
         })
     }
 
-    /// For a list that had no room for its census. A broker counts all partitions in its status,
-    /// and tells its time when a connection begins.
+    /// For a list that had no room for its census. A broker counts all partitions in its status.
     async fn count_by_status(&self, topics: Vec<TopicDefinition>) -> Result<Inventory> {
         let request = ClusterStatusRequest {
             partitions: false,
@@ -82,7 +81,7 @@ impl Admin {
             unnamed_partitions: u64::from(status.total).saturating_sub(listed.sum()),
             topics,
             hidden: Vec::new(),
-            now_us: self.broker_time_us().await?,
+            now_us: self.handle.core.cluster_micros().await?,
             feature_level: status.feature_level,
         })
     }

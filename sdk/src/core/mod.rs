@@ -29,9 +29,11 @@ use crate::core::renewal::CertificateRenewer;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus, QuotaLimit};
 use crate::pool::{Pool, own_task};
+use crate::position::Start;
 use crate::record::expiry::Expiry;
 use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
+use crate::runtime::cluster_clock::ClusterClock;
 use crate::runtime::exit::ExitWait;
 use crate::runtime::random::{random, random_id};
 use crate::runtime::timers::Timers;
@@ -63,6 +65,7 @@ pub(crate) struct Core {
     pub(crate) caller: Option<Arc<Text<256>>>,
     pub(crate) options: Arc<Options>,
     pub(crate) clock: Clock,
+    pub(crate) cluster_clock: ClusterClock,
     pub(crate) events: EventBus,
     pub(crate) counters: Arc<Counters>,
     pub(crate) throttling: Arc<Throttling>,
@@ -158,11 +161,28 @@ impl Core {
         }
     }
 
+    /// The cluster's time in microseconds since the Unix epoch. Waits for the first connection.
+    pub(crate) async fn cluster_micros(&self) -> Result<u64> {
+        if self.cluster_clock.known_micros().is_none() {
+            Box::pin(self.pool.any_in_time()).await?;
+        }
+        Ok(self.cluster_clock.micros())
+    }
+
+    /// Refuses the start of a reader or a group in the future. Afterwards the cluster's time is
+    /// known, if the start depends on it.
+    pub(crate) async fn check_start(&self, start: Start) -> Result<()> {
+        match start {
+            Start::Time(_) | Start::Ago(_) => start.check(self.cluster_micros().await?),
+            _ => Ok(()),
+        }
+    }
+
     /// How the expired records of a topic are handled.
     pub(crate) fn expiry(&self, topic: &str) -> Expiry {
         let known = self.topology.last_known(topic);
         Expiry {
-            clock: self.clock,
+            clock: self.cluster_clock.clone(),
             deletes: known.is_some_and(|topic| topic.settings.is_compacted()),
         }
     }
@@ -174,7 +194,12 @@ impl Core {
     ) -> Arc<Self> {
         let consumers_yield =
             environment.is_real() && options.client.hosting != Hosting::DedicatedRuntime;
-        let clock = executor.start_clock(environment.wall);
+        let clock = if environment.is_real() {
+            Clock::start_real(None)
+        } else {
+            executor.start_clock(environment.wall)
+        };
+        let cluster_clock = ClusterClock::new(clock);
         let events = EventBus::new();
         let topology = Arc::new(Topology::new(events.clone()));
         let tracker = TaskTracker::new();
@@ -183,6 +208,7 @@ impl Core {
         let dialer = Dialer::new(
             options.client.clone(),
             environment,
+            cluster_clock.clone(),
             instance(),
             Arc::clone(&topology),
             events.clone(),
@@ -206,12 +232,17 @@ impl Core {
         ));
 
         Arc::new(Self {
-            renewer: Arc::new(CertificateRenewer::new(&pool, clock, &events)),
+            renewer: Arc::new(CertificateRenewer::new(
+                &pool,
+                cluster_clock.clone(),
+                &events,
+            )),
             budget: MemoryBudget::new(options.client.in_flight_bytes_max),
             page_admission: Arc::default(),
             caller: None,
             options: Arc::new(options),
             clock,
+            cluster_clock,
             events,
             counters: Arc::default(),
             throttling: Arc::default(),

@@ -17,7 +17,8 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::Pool;
 use crate::runtime::any_executor::on_any_executor;
-use crate::runtime::clock::{Clock, time_of};
+use crate::runtime::clock::time_of;
+use crate::runtime::cluster_clock::ClusterClock;
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
 
@@ -90,7 +91,7 @@ impl IntoFuture for RenewCertificate {
 #[derive(Debug)]
 pub(crate) struct CertificateRenewer {
     pool: Arc<Pool>,
-    clock: Clock,
+    clock: ClusterClock,
     events: EventBus,
     /// The share of the lifetime after which the certificate is due, in percent.
     percent: u32,
@@ -100,7 +101,7 @@ pub(crate) struct CertificateRenewer {
 }
 
 impl CertificateRenewer {
-    pub(crate) fn new(pool: &Arc<Pool>, clock: Clock, events: &EventBus) -> Self {
+    pub(crate) fn new(pool: &Arc<Pool>, clock: ClusterClock, events: &EventBus) -> Self {
         Self {
             pool: Arc::clone(pool),
             clock,
@@ -158,7 +159,7 @@ impl CertificateRenewer {
             // The first clock goes on while the machine is suspended, and the second cannot be set
             // back.
             tokio::select! {
-                () = self.clock.wall_reaches(self.wall_after(pause)) => {}
+                () = self.clock.reaches(self.time_after(pause)) => {}
                 () = sleep(pause) => {}
             }
         }
@@ -169,7 +170,7 @@ impl CertificateRenewer {
     pub(crate) async fn finish(&self) {
         let finishing = Box::pin(async {
             let mut next_check = self.next_check.lock().await;
-            if next_check.is_none_or(|time| time <= self.clock.wall_micros()) {
+            if next_check.is_none_or(|time| time <= self.clock.micros()) {
                 self.check(&mut next_check).await;
             }
         });
@@ -186,8 +187,8 @@ impl CertificateRenewer {
         }
     }
 
-    fn wall_after(&self, pause: Duration) -> u64 {
-        micros_of(time_of(self.clock.wall_micros()) + pause)
+    fn time_after(&self, pause: Duration) -> u64 {
+        micros_of(time_of(self.clock.micros()) + pause)
     }
 
     /// Renews the certificate if it is due and a connected broker does that. Returns the wait until
@@ -203,7 +204,7 @@ impl CertificateRenewer {
         };
         let pause = self.renew_if_due(&link, percent).await;
         let pause = pause.clamp(CHECK_WAIT_MIN, LOOK_AGAIN);
-        *next_check = Some(self.wall_after(pause));
+        *next_check = Some(self.time_after(pause));
         pause
     }
 
@@ -213,7 +214,7 @@ impl CertificateRenewer {
             // The next connection attempt reports what is wrong with the files.
             return RETRY_WAIT;
         };
-        let now = Duration::from_micros(self.clock.wall_micros());
+        let now = Duration::from_micros(self.clock.micros());
         let length = validity.end().saturating_sub(*validity.start());
         let due = *validity.start() + length / 100 * percent;
         if now < due {

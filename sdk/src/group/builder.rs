@@ -246,6 +246,9 @@ impl JoinGroup {
         let core = Arc::clone(&self.handle.core);
         // A client that was opened lazily learns the brokers from its first connection.
         core.pool.any_in_time().await?;
+        if let Some(from) = self.options.from {
+            core.check_start(from).await?;
+        }
         let named = self.options.member.clone();
         let (member, epoch) = match &named {
             Some(member) => claim(&self.handle, &self.name, member).await?,

@@ -4,10 +4,10 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use quorate_protocol::internal::abridged;
+use quorate_protocol::internal::{abridged, micros_of};
 use quorate_protocol::{
-    DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId, Text,
-    TopicId,
+    DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId,
+    ORIGINAL_PUBLISHER_HEADER, Text, TopicId,
 };
 
 use crate::client_handle::ClientHandle;
@@ -33,11 +33,13 @@ pub(super) fn stored_reason<const BYTES: usize>(reason: &str) -> Text<BYTES> {
     Text::clipped(&abridged(reason, BYTES))
 }
 
-/// The key, value and headers of a record, without its times and the headers of a dead letter.
+/// The key, value, producer's timestamp and headers of a record, without its expiry, its delay and
+/// the headers of a dead letter.
 pub(crate) fn copy(record: &Record) -> Message {
     let mut message = Message {
         value: record.value.clone(),
         key: record.key.clone(),
+        timestamp_us: Some(micros_of(record.producer_timestamp)),
         ..Message::default()
     };
     let is_kept = |name: &str| {
@@ -46,6 +48,7 @@ pub(crate) fn copy(record: &Record) -> Message {
                 EXPIRES_HEADER,
                 DELIVER_AT_HEADER,
                 ORIGINAL_HEADER,
+                ORIGINAL_PUBLISHER_HEADER,
                 REDRIVE_HEADER,
             ]
             .contains(&name)
@@ -80,7 +83,7 @@ pub(super) struct FailedDelivery<'a> {
 }
 
 impl FailedDelivery<'_> {
-    /// The copy, without the times of the record. Its id is made from the record's place, so that a
+    /// The copy. Its id is made from the record's place, so that a
     /// repeated copy is a duplicate.
     fn message(&self, reason_bytes: usize) -> Message {
         let Record {
@@ -94,7 +97,10 @@ impl FailedDelivery<'_> {
             place = format!("{place}\n{}", self.generation.get());
         }
 
-        let message = copy(self.record);
+        let mut message = copy(self.record);
+        if let Some(publisher) = &self.record.publisher {
+            message = message.header_from(ORIGINAL_PUBLISHER_HEADER, publisher.as_bytes());
+        }
         let values = [
             format!("{topic}/{partition}@{offset}"),
             self.group.to_owned(),

@@ -260,7 +260,7 @@ impl MemberStream {
         let clock = self.assigned.core.clock;
         let options = &self.assigned.options;
         let began = clock.monotonic();
-        let settings = options.expected(clock.wall_micros());
+        let settings = options.expected(self.assigned.core.cluster_clock.micros());
         let expected = settings.iter().filter(|setting| {
             self.expects_all || !GroupSettings::can_change(setting.name.as_str())
         });

@@ -1,9 +1,12 @@
 //! Refuses messages that a broker would store, but that would be dropped or never delivered.
 
+use std::time::Duration;
+
 use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER, MessageId};
 
 use crate::error::{Error, Result};
 use crate::message::MessageRef;
+use crate::message::times::{duration_in, is_time};
 
 /// `MessageId::hash("")`.
 const ID_OF_EMPTY_NAME: MessageId = MessageId::new(0x0a68_eb57_c88a_5f34_9e9d_27f8_5e68_af4f);
@@ -13,9 +16,10 @@ const YEAR_US: u64 = 365 * 86_400 * 1_000_000;
 const UNIX_TIME_US_MIN: u64 = 50 * YEAR_US;
 
 impl MessageRef<'_> {
-    /// The checks that need no topic, so that producers and spools share them.
+    /// The checks that need no topic, so that producers and spools share them. Returns the delay
+    /// of a message that has a due time.
     #[inline]
-    pub(crate) fn check(&self, now_us: impl FnOnce() -> u64) -> Result<()> {
+    pub(crate) fn check(&self, now_us: impl FnOnce() -> u64) -> Result<Option<Duration>> {
         if self.id == Some(ID_OF_EMPTY_NAME) {
             return Err(Error::invalid(
                 "the message has the id of an empty name, which would make all such messages \
@@ -24,24 +28,31 @@ impl MessageRef<'_> {
         }
 
         self.check_time_units()?;
-        match self.header_time(DELIVER_AT_HEADER) {
-            Some(due_us) => self.check_due_time(due_us, now_us()),
-            None => Ok(()),
+        if !self
+            .headers
+            .iter()
+            .any(|(name, _)| *name == DELIVER_AT_HEADER)
+        {
+            return Ok(None);
         }
+        self.check_due_time(now_us())
     }
 
     /// The time in the first header of this name, which is the one that readers use.
-    #[inline]
-    pub(crate) fn header_time(&self, header: &str) -> Option<u64> {
+    fn header_time(&self, header: &str, now_us: u64) -> Option<u64> {
         let (_, value) = self.headers.iter().find(|(name, _)| *name == header)?;
-        std::str::from_utf8((*value)?).ok()?.parse().ok()
+        let value = (*value)?;
+        match duration_in(value) {
+            Some(duration_us) => Some(now_us.saturating_add(duration_us)),
+            None => std::str::from_utf8(value).ok()?.parse().ok(),
+        }
     }
 
     /// Refuses a time of expiry or delivery that readers would ignore or misread.
     #[inline]
     fn check_time_units(&self) -> Result<()> {
         for (name, value) in self.headers {
-            if matches!(*name, EXPIRES_HEADER | DELIVER_AT_HEADER)
+            if is_time(name)
                 && let Some(problem) = value.and_then(time_problem)
             {
                 return Err(Error::invalid(format!(
@@ -52,7 +63,11 @@ impl MessageRef<'_> {
         Ok(())
     }
 
-    fn check_due_time(&self, due_us: u64, now_us: u64) -> Result<()> {
+    fn check_due_time(&self, now_us: u64) -> Result<Option<Duration>> {
+        let Some(due_us) = self.header_time(DELIVER_AT_HEADER, now_us) else {
+            return Ok(None);
+        };
+
         // A program may choose another distant time on purpose, to keep a job from running.
         let delay_us = due_us.saturating_sub(now_us);
         if delay_us > UNIX_TIME_US_MIN && delay_us.abs_diff(now_us) < YEAR_US {
@@ -62,14 +77,14 @@ impl MessageRef<'_> {
             ));
         }
 
-        let expires_us = self.header_time(EXPIRES_HEADER);
+        let expires_us = self.header_time(EXPIRES_HEADER, now_us);
         if expires_us.is_some_and(|expires_us| expires_us <= due_us) {
             return Err(Error::invalid(
                 "the message expires before it is due, so no work queue would deliver it: set a \
                  later expiry, or remove a copied header quorate-expires",
             ));
         }
-        Ok(())
+        Ok(Some(Duration::from_micros(delay_us)))
     }
 }
 
@@ -84,6 +99,7 @@ fn time_problem(value: &[u8]) -> Option<&'static str> {
             Some("seems to be in nanoseconds")
         }
         Ok(Ok(_)) => None,
+        _ if duration_in(value).is_some() => None,
         _ => Some("is not a whole number"),
     }
 }
@@ -97,7 +113,7 @@ mod tests {
 
     fn check(message: &Message, now_us: u64) -> Result<(), String> {
         let checked = message.with_ref(|message| message.check(|| now_us));
-        checked.map_err(|error| error.to_string())
+        checked.map(drop).map_err(|error| error.to_string())
     }
 
     fn due_at(micros: u64) -> Message {
@@ -119,6 +135,18 @@ mod tests {
         let refused = check(&expiring(NOW_US), NOW_US).unwrap_err();
         assert!(refused.contains("expires before it is due"));
         check(&expiring(NOW_US + 1), NOW_US).unwrap();
+    }
+
+    #[test]
+    fn durations_are_checked_like_times() {
+        let second = Duration::from_secs(1);
+        let delayed = || Message::empty().delay(second);
+
+        check(&delayed().ttl(2 * second), NOW_US).unwrap();
+        check(&delayed().ttl(second), NOW_US).unwrap_err();
+        check(&due_at(NOW_US + 1_000_000).ttl(second), NOW_US).unwrap_err();
+        let unix_time = Duration::from_micros(NOW_US);
+        check(&Message::empty().delay(unix_time), NOW_US).unwrap_err();
     }
 
     #[test]

@@ -3,8 +3,9 @@
 #[cfg(feature = "json")]
 mod json;
 mod mistakes;
+pub(crate) mod times;
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER, MessageId, Offset, PublishHeader};
@@ -167,11 +168,24 @@ impl Message {
         self
     }
 
-    /// Work queues deliver the message at this time, or soon after it. Groups that keep the order
-    /// of partitions, subscriptions and reads ignore the time.
+    /// Like [`Self::deliver_at`], for the time this long after a producer or a spool accepts the
+    /// message. It does not depend on the clock of this machine.
+    #[must_use]
+    pub fn delay(self, delay: Duration) -> Self {
+        self.replace_header(DELIVER_AT_HEADER, times::after_now(delay))
+    }
+
+    /// Like [`Self::expires_at`], for the time this long after a producer or a spool accepts the
+    /// message. It does not depend on the clock of this machine.
+    #[must_use]
+    pub fn ttl(self, time_to_live: Duration) -> Self {
+        self.replace_header(EXPIRES_HEADER, times::after_now(time_to_live))
+    }
+
+    /// Work queues deliver the message at this time of the cluster's clock, or soon after it.
+    /// Groups that keep the order of partitions, subscriptions and reads ignore the time.
     ///
-    /// Members compare the time with their own clocks. Until then, later messages of the same key
-    /// wait in a group with the order `key`.
+    /// Until then, later messages of the same key wait in a group with the order `key`.
     ///
     /// A producer refuses the message if its delay is longer than the topic's retention time. A
     /// spool does not check that. Both refuse a message that expires before it is due, or whose
@@ -184,7 +198,7 @@ impl Message {
     }
 
     /// Subscriptions, consumer groups and [`Client::get`](crate::Client::get) do not return the
-    /// message after this time. Clients and brokers compare it with their own clocks.
+    /// message after this time of the cluster's clock.
     /// [`Client::read`](crate::Client::read) returns what is stored, until retention removes it.
     #[must_use]
     pub fn expires_at(self, time: SystemTime) -> Self {
@@ -286,7 +300,8 @@ pub struct MessageRef<'a> {
 }
 
 impl MessageRef<'_> {
-    /// An upper limit for the bytes that this message takes in a batch.
+    /// An upper limit for the bytes that this message takes in a batch, also with a time in place
+    /// of a duration.
     #[inline]
     pub(crate) fn cost(&self) -> usize {
         let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
@@ -334,7 +349,7 @@ mod tests {
             .header(EXPIRES_HEADER, "1")
             .header(DELIVER_AT_HEADER, "2")
             .header_without_value(EXPIRES_HEADER);
-        let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_micros(7);
+        let time = SystemTime::UNIX_EPOCH + Duration::from_micros(7);
         let own = |message: Message| message.expires_at(time).deliver_at(time).headers;
         assert_eq!(own(forwarded), own(Message::empty()));
     }

@@ -10,8 +10,12 @@ use std::time::{Duration, SystemTime};
 use quorate_protocol::internal::{micros, micros_of};
 use quorate_protocol::{EndPosition, HybridTime, Offset, Start as WireStart, StartPosition, Until};
 
+use crate::error::Error;
 use crate::text::parse::MILLISECOND;
 use crate::text::{parse, rfc3339};
+
+/// How far a start may be ahead of the cluster's clock. A program may take it from its own.
+const AHEAD_MAX: Duration = Duration::from_secs(60);
 
 /// Where a subscription or a page starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,9 +27,11 @@ pub enum Start {
     Latest,
     /// This offset.
     Offset(u64),
-    /// The first record that was appended at or after this time.
+    /// The first record that was appended at or after this time. A time that is more than a minute
+    /// ahead of the cluster's clock is refused.
     Time(SystemTime),
-    /// The first record that was appended at or after the time this long ago.
+    /// The first record that was appended at or after the time this long ago, by the cluster's
+    /// clock.
     Ago(Duration),
     /// This many records before the end of each partition.
     Last(u64),
@@ -40,7 +46,7 @@ pub enum End {
     /// This offset.
     Offset(u64),
     /// The first record that was appended at or after this time. If none is, a subscription ends
-    /// when the clock of this machine shows the time.
+    /// when the cluster's clock shows the time.
     Time(SystemTime),
     /// The first record that was appended at or after the time this long ago.
     Ago(Duration),
@@ -49,10 +55,29 @@ pub enum End {
 }
 
 impl Start {
+    /// Refuses a time in the future, at which brokers would begin with the next record.
+    pub(crate) fn check(self, now_us: u64) -> crate::Result<()> {
+        let Self::Time(time) = self else {
+            return Ok(());
+        };
+        let ahead = Duration::from_micros(micros_of(time).saturating_sub(now_us));
+        if ahead <= AHEAD_MAX {
+            return Ok(());
+        }
+
+        let message = format!(
+            "the start is {} s ahead of the cluster's clock, and no record is from the future",
+            ahead.as_secs()
+        );
+        Err(Error::invalid(message).with_help(
+            "check the time and its zone, write a time ago such as -1h, or start when the time has come",
+        ))
+    }
+
     /// The start as it is at this Unix time in microseconds, which does not move with the clock.
-    pub(crate) fn at(self, wall_micros: u64) -> Self {
+    pub(crate) fn at(self, now_us: u64) -> Self {
         match self {
-            Self::Ago(ago) => Self::at_micros(micros_before(wall_micros, ago)),
+            Self::Ago(ago) => Self::at_micros(micros_before(now_us, ago)),
             fixed => fixed,
         }
     }
@@ -82,25 +107,35 @@ impl Start {
         text.parse()
     }
 
-    pub(crate) fn to_wire(self, wall_micros: u64) -> StartPosition {
+    /// As [`Self::parse_with_unit`], with an error that offers only what a group can begin at.
+    pub(crate) fn parse_for_group(text: &str) -> Result<Self, String> {
+        Self::parse_with_unit(text).map_err(|why| match kind_and_value(text) {
+            Some(("time", _)) => why,
+            _ => format!(
+                "`{text}` is not a start of a group; write earliest|latest|time:T, or a time ago such as -1h"
+            ),
+        })
+    }
+
+    pub(crate) fn to_wire(self, now_us: u64) -> StartPosition {
         StartPosition::from(match self {
             Self::Earliest => WireStart::Earliest,
             Self::Latest => WireStart::Latest,
             Self::Offset(offset) => WireStart::Offset(Offset::new(offset)),
             Self::Time(time) => WireStart::Time(record_micros(time)),
-            Self::Ago(ago) => WireStart::Time(micros_before(wall_micros, ago)),
+            Self::Ago(ago) => WireStart::Time(micros_before(now_us, ago)),
             Self::Last(count) => WireStart::Last(count),
         })
     }
 }
 
 impl End {
-    pub(crate) fn to_wire(self, wall_micros: u64) -> EndPosition {
+    pub(crate) fn to_wire(self, now_us: u64) -> EndPosition {
         EndPosition::from(match self {
             Self::Tail => Until::Tail,
             Self::Offset(offset) => Until::Offset(Offset::new(offset)),
             Self::Time(time) => Until::Time(record_micros(time)),
-            Self::Ago(ago) => Until::Time(micros_before(wall_micros, ago)),
+            Self::Ago(ago) => Until::Time(micros_before(now_us, ago)),
             Self::Never => Until::Never,
         })
     }
@@ -111,8 +146,8 @@ fn record_micros(time: SystemTime) -> u64 {
     micros_of(time).min(HybridTime::MICROS_MAX)
 }
 
-fn micros_before(wall_micros: u64, ago: Duration) -> u64 {
-    wall_micros.saturating_sub(micros(ago))
+fn micros_before(now_us: u64, ago: Duration) -> u64 {
+    now_us.saturating_sub(micros(ago))
 }
 
 impl FromStr for Start {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use quorate_protocol::{BatchBuilder, BatchError, RecordDraft};
 
 use crate::error::{Error, Result};
+use crate::message::times::{Present, with_durations_resolved};
 use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batcher::{PushError, PushOptions};
 use crate::producer::delivery::end_with_result;
@@ -148,6 +149,8 @@ impl AtomicBatch {
         messages: impl IntoIterator<Item = M>,
     ) -> Result<Self> {
         let now_us = shared.context.core.clock.wall_micros();
+        // With one time, the messages become due and expire together.
+        let present = Present::of(&shared.context.core.cluster_clock);
         let mut builder = BatchBuilder::new(0);
         let mut ids = HashSet::new();
         let mut first: Option<(M, u32)> = None;
@@ -169,7 +172,23 @@ impl AtomicBatch {
             if message.id.is_some_and(|id| !ids.insert(id)) {
                 return Err(refusal(shared, "has the same id in two messages"));
             }
-            message.with_ref(|message| append(shared, &mut builder, message, now_us))?;
+            message.with_ref(|message| {
+                with_durations_resolved(
+                    message.headers,
+                    || present,
+                    |headers| {
+                        append(
+                            shared,
+                            &mut builder,
+                            &MessageRef {
+                                headers,
+                                ..*message
+                            },
+                            now_us,
+                        )
+                    },
+                )
+            })?;
             if first.is_none() {
                 first = Some((item, partition));
             }

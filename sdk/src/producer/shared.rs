@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{
-    COMPACTED_KEY_BYTES_MAX, DELIVER_AT_HEADER, ErrorCode, PartitionId, ProducerGranted, TopicInfo,
+    COMPACTED_KEY_BYTES_MAX, ErrorCode, PartitionId, ProducerGranted, TopicInfo,
 };
 use tokio_util::sync::DropGuard;
 
 use crate::caller::CallerId;
 use crate::error::{Error, Result};
+use crate::message::times::{Present, with_durations_resolved};
 use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
@@ -64,9 +65,8 @@ impl Shared {
     pub(super) fn check(&self, message: &MessageRef<'_>) -> Result<(u32, usize)> {
         let cost = message.cost();
         self.check_cost(cost)?;
-        message.check(|| self.context.core.clock.wall_micros_coarse())?;
-        if let Some(due_us) = message.header_time(DELIVER_AT_HEADER) {
-            self.check_delay(due_us)?;
+        if let Some(delay) = message.check(|| self.context.core.cluster_clock.micros())? {
+            self.check_delay(delay)?;
         }
         if self.context.compacted {
             self.check_key(message.key)?;
@@ -75,15 +75,12 @@ impl Shared {
     }
 
     /// Refuses a message that retention would remove before a work queue delivers it.
-    fn check_delay(&self, due_us: u64) -> Result<()> {
+    fn check_delay(&self, delay: Duration) -> Result<()> {
         // The retention time of a compacted topic applies only to tombstones.
         let Some(topic) = self.known_topic().filter(|_| !self.context.compacted) else {
             return Ok(());
         };
         let retention = Duration::from_millis(topic.settings.retention_time_ms);
-        // The coarse clock is late, so a delay that equals the retention time would seem longer.
-        let now_us = self.context.core.clock.wall_micros();
-        let delay = Duration::from_micros(due_us.saturating_sub(now_us));
         if is_kept_until_due(delay, retention) {
             return Ok(());
         }
@@ -225,7 +222,16 @@ impl Shared {
 
         let (partition, cost) = self.check(message).map_err(PushError::Invalid)?;
         let lane = self.lane(partition).map_err(PushError::Invalid)?;
-        let pushed = lane.push(message, PushOptions { cost, ..options })?;
+        let present = || Present::of(&self.context.core.cluster_clock);
+        let pushed = with_durations_resolved(message.headers, present, |headers| {
+            lane.push(
+                &MessageRef {
+                    headers,
+                    ..*message
+                },
+                PushOptions { cost, ..options },
+            )
+        })?;
 
         // Threads may overwrite each other's count; it need not be exact.
         let since = self.bytes_since_yield.load(Ordering::Relaxed);

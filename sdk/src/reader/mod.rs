@@ -257,8 +257,9 @@ impl Read {
         if let Some(error) = self.error {
             return Err(error);
         }
-        let wall_micros = self.handle.core.clock.wall_micros();
-        self.options.from = self.options.from.at(wall_micros);
+        self.handle.core.check_start(self.options.from).await?;
+        let now_us = self.handle.core.cluster_clock.micros();
+        self.options.from = self.options.from.at(now_us);
 
         let first = self.partition_page().await?;
         match self.onward() {
@@ -510,10 +511,10 @@ impl Read {
     }
 
     fn params(&self) -> ReadParams {
-        let wall_micros = self.handle.core.clock.wall_micros();
+        let now_us = self.handle.core.cluster_clock.micros();
         ReadParams {
-            from: self.options.from.to_wire(wall_micros),
-            until: self.options.until.to_wire(wall_micros),
+            from: self.options.from.to_wire(now_us),
+            until: self.options.until.to_wire(now_us),
             records_max: self.options.limit,
             bytes_max: self.bytes_max,
         }

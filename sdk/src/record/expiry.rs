@@ -1,12 +1,12 @@
 //! Filters out records whose `quorate-expires` time has passed.
 
 use crate::record::Record;
-use crate::runtime::clock::Clock;
+use crate::runtime::cluster_clock::ClusterClock;
 
 /// How expired records are handled.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Expiry {
-    pub(crate) clock: Clock,
+    pub(crate) clock: ClusterClock,
     /// The topic is compacted: then the record counts as a tombstone. An application that keeps the
     /// newest value of each key would otherwise keep an older one.
     pub(crate) deletes: bool,
@@ -14,16 +14,16 @@ pub(crate) struct Expiry {
 
 impl Expiry {
     /// The record, unless it has expired.
-    pub(crate) fn apply(self, record: Record) -> Option<Record> {
-        if !record.is_expired(self.clock.wall_micros_coarse()) {
-            Some(record)
-        } else if self.deletes {
-            Some(Record {
-                value: None,
-                ..record
-            })
-        } else {
-            None
+    pub(crate) fn apply(&self, mut record: Record) -> Option<Record> {
+        let Some(expires_us) = record.expires_micros() else {
+            return Some(record);
+        };
+        record.tombstone_at_expiry = self.deletes;
+
+        if self.clock.micros() < expires_us {
+            return Some(record);
         }
+        record.value = None;
+        self.deletes.then_some(record)
     }
 }

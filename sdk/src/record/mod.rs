@@ -71,6 +71,12 @@ pub struct Record {
     /// In a subscription ordered by time: whether a later record of another partition was already
     /// returned.
     pub late: bool,
+    /// The principal that has published it, such as `client/press-7`, as the leader has verified
+    /// it. None unless the topic had the setting `store_publisher` then.
+    pub publisher: Option<Arc<str>>,
+    /// In a subscription: it has an expiry, from which on it deletes its key.
+    #[doc(hidden)]
+    pub tombstone_at_expiry: bool,
 }
 
 impl Record {
@@ -99,6 +105,8 @@ impl Record {
             headers: Headers::default(),
             broker: Arc::from(""),
             late: false,
+            publisher: None,
+            tombstone_at_expiry: false,
         }
     }
 

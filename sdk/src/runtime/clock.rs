@@ -5,47 +5,42 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate_protocol::internal::micros_of;
 use tokio::time::sleep;
 
-/// The longest sleep before the wall clock is read again.
-const WALL_CHECK: Duration = Duration::from_secs(60);
-
 /// The clocks of one client.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
-    start: tokio::time::Instant,
-    /// Whether it ignores the time of the calling runtime, which a test may pause.
-    is_real: bool,
+    start: Start,
     /// Replaces the wall clock: returns microseconds since the Unix epoch.
     wall: Option<fn() -> u64>,
+}
+
+/// The zero of a monotonic clock.
+#[derive(Debug, Clone, Copy)]
+enum Start {
+    /// By the machine, whose time also passes during a suspend, as that of the brokers does.
+    Machine(Duration),
+    /// By the calling runtime, whose time a test may pause.
+    Runtime(tokio::time::Instant),
 }
 
 impl Clock {
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
     pub(crate) fn start(wall: Option<fn() -> u64>) -> Self {
-        Self {
-            start: tokio::time::Instant::now(),
-            is_real: false,
-            wall,
-        }
+        let start = Start::Runtime(tokio::time::Instant::now());
+        Self { start, wall }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the clock")]
-    pub(super) fn start_real(wall: Option<fn() -> u64>) -> Self {
-        Self {
-            start: std::time::Instant::now().into(),
-            is_real: true,
-            wall,
-        }
+    pub(crate) fn start_real(wall: Option<fn() -> u64>) -> Self {
+        let start = Start::Machine(since_boot());
+        Self { start, wall }
     }
 
     /// Time since the start of the client. Never decreases.
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
     pub(crate) fn monotonic(&self) -> Duration {
-        let now = if self.is_real {
-            std::time::Instant::now().into()
-        } else {
-            tokio::time::Instant::now()
-        };
-        now.saturating_duration_since(self.start)
+        match self.start {
+            Start::Machine(start) => since_boot().saturating_sub(start),
+            Start::Runtime(start) => tokio::time::Instant::now().saturating_duration_since(start),
+        }
     }
 
     /// Microseconds since the Unix epoch by the wall clock.
@@ -75,22 +70,30 @@ impl Clock {
         self.wall_micros()
     }
 
-    /// Waits until the wall clock shows `micros` microseconds since the Unix epoch. Detects a
-    /// change of the clock within a minute.
-    pub(crate) async fn wall_reaches(&self, micros: u64) {
-        loop {
-            let left = Duration::from_micros(micros.saturating_sub(self.wall_micros()));
-            if left.is_zero() {
-                return;
-            }
-            sleep(left.min(WALL_CHECK)).await;
-        }
-    }
-
     /// Sleeps until `moment`, which is a time of [`Self::monotonic`].
     pub(crate) async fn sleep_until(&self, moment: Duration) {
-        tokio::time::sleep_until(self.start + moment).await;
+        sleep(moment.saturating_sub(self.monotonic())).await;
     }
+}
+
+/// A monotonic time that includes suspends. `Instant` leaves them out on Linux and macOS.
+#[cfg(unix)]
+fn since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
+    let clock = rustix::time::ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    let clock = rustix::time::ClockId::Monotonic;
+
+    Duration::try_from(rustix::time::clock_gettime(clock)).unwrap_or_default()
+}
+
+/// A monotonic time that includes suspends.
+#[cfg(not(unix))]
+#[expect(clippy::disallowed_methods, reason = "this is the clock")]
+fn since_boot() -> Duration {
+    static FIRST: std::sync::LazyLock<std::time::Instant> =
+        std::sync::LazyLock::new(std::time::Instant::now);
+    FIRST.elapsed()
 }
 
 /// Whether the time of the current runtime is that of the machine. Tests can pause it.

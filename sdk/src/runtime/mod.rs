@@ -3,6 +3,7 @@
 pub(crate) mod any_executor;
 pub(crate) mod client_runtime;
 pub(crate) mod clock;
+pub(crate) mod cluster_clock;
 pub(crate) mod exit;
 pub(crate) mod log_relay;
 pub(crate) mod platform;

@@ -131,6 +131,9 @@ impl<'a> SpoolForwarder<'a> {
                 .batch_bytes_max
                 .min(link.batch_bytes_max()),
             broker_bytes_max: link.batch_bytes_max(),
+            cluster_ahead_us: (core.cluster_clock.micros())
+                .wrapping_sub(core.clock.wall_micros())
+                .cast_signed(),
             skipped: shared.ledger.borrow().state.skipped.clone(),
             refusals: self.refusals.clone(),
         };

@@ -82,7 +82,6 @@ pub(super) struct FrameBuilder {
 
 impl FrameBuilder {
     pub(super) fn push(&mut self, message: &MessageRef<'_>, now_us: u64) -> Result<()> {
-        message.check(|| now_us)?;
         let cost = message.cost();
         if cost > MESSAGE_BYTES_MAX {
             let text = "a message exceeds the limit of every topic, 8MiB";

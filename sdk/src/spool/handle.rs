@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client_handle::ClientHandle;
 use crate::error::{Error, Result};
+use crate::message::times::{Present, with_durations_resolved};
 use crate::message::{Message, MessageRef};
 use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::Timers;
@@ -196,6 +197,7 @@ impl Spool {
             bodies: FrameBuilder::default(),
             spans: Vec::new(),
             now_us: shared.core.clock.wall_micros(),
+            present: Present::of(&shared.core.cluster_clock),
             full_timeout: shared.options.full_timeout,
         }
     }
@@ -405,6 +407,7 @@ pub struct SpoolMessages<'a> {
     bodies: FrameBuilder,
     spans: Vec<ClientSpan>,
     now_us: u64,
+    present: Present,
     full_timeout: Duration,
 }
 
@@ -436,7 +439,22 @@ impl SpoolMessages<'_> {
             let help = "send fewer at once, or raise spool.bytes_max: a call may take half of it, and at most 64MiB";
             return Err(Error::new(ErrorCode::BATCH_TOO_LARGE, text).with_help(help));
         }
-        self.bodies.push(message, self.now_us)
+
+        let present = self.present;
+        message.check(|| present.micros())?;
+        with_durations_resolved(
+            message.headers,
+            || present,
+            |headers| {
+                self.bodies.push(
+                    &MessageRef {
+                        headers,
+                        ..*message
+                    },
+                    self.now_us,
+                )
+            },
+        )
     }
 
     /// How long to wait for room, instead of `spool.full_timeout_ms`.

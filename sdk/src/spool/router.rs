@@ -14,6 +14,7 @@ use quorate_protocol::{
 
 use crate::error::Result;
 use crate::message::MessageRef;
+use crate::message::times::with_own_times_converted;
 use crate::producer::Compressor;
 use crate::spool::contents::MessageFile;
 use crate::spool::frame::{FrameAddress, invalid_batch};
@@ -89,6 +90,8 @@ pub(super) struct SpoolRouter {
     pub(super) batch_bytes: usize,
     /// `limits.batch_bytes_max` of the brokers.
     pub(super) broker_bytes_max: usize,
+    /// How far the cluster's clock is ahead of this machine's.
+    pub(super) cluster_ahead_us: i64,
     pub(super) skipped: BTreeSet<u64>,
     pub(super) refusals: KnownRefusals,
 }
@@ -126,10 +129,12 @@ impl SpoolRouter {
             let Some(frame) = reader.take() else { break };
             frame.for_each(|number, record| {
                 if number < next {
-                    Ok(())
-                } else {
-                    self.route(&mut draft, number, record, frame.partition)
+                    return Ok(());
                 }
+                with_own_times_converted(record.headers, self.cluster_ahead_us, |headers| {
+                    let record = RecordDraft { headers, ..*record };
+                    self.route(&mut draft, number, &record, frame.partition)
+                })
             })?;
             next = frame.end();
             bytes += frame.batch.len();

@@ -31,7 +31,8 @@ pub(super) struct SpoolShared {
 impl SpoolShared {
     pub(super) fn new(core: Arc<Core>, topic: String, store: SpoolStore) -> Self {
         Self {
-            renewer: CertificateRenewer::new(&core.pool, core.clock, &core.events).early(),
+            renewer: CertificateRenewer::new(&core.pool, core.cluster_clock.clone(), &core.events)
+                .early(),
             core,
             topic,
             options: store.options,

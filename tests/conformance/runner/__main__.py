@@ -34,6 +34,7 @@ from runner.program_play import LANGUAGES, ProgramPlay, ProgramScenario, load_pr
 from runner.scenario import ROOT, SUITE, Client, Scenario, gaps, load_clients, load_scenarios
 from runner.spool_client import CommandSpool, LibrarySpool, Open
 from runner.spool_play import CLIENTS, SpoolPlay, SpoolScenario, load_spool_scenarios
+from runner.wrong_clock import CLOCKS, WrongClock
 
 Start = Callable[[Joining], Member]
 AnyScenario = Scenario | SpoolScenario | OutageScenario | ProgramScenario
@@ -54,6 +55,7 @@ def parse_arguments(clients: list[Client]) -> argparse.Namespace:
     add("--rust-driver", type=Path, default=debug / "examples/conformance-driver")
     add("--jobs", type=int, default=6, help="scenarios of each client at a time")
     add("--repeat", type=int, default=1, help="play each so often, to find rare failures")
+    add("--clock", choices=CLOCKS, help="of the clients; by default the plays take turns")
     add("--full", action="store_true", help="spool/crashes at its full size, which takes minutes")
     add("--verbose", action="store_true", help="also print each scenario that passes")
     add("--check", action="store_true", help="only check the coverage and its page")
@@ -180,11 +182,13 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
             shared[client] = Cluster(quorate, data / client, 1)
             stack.callback(shared[client].stop)
         cancelled = threading.Event()
+        wrong_clock = WrongClock(directory)
 
         def play(number: int, scenario: AnyScenario, client: str) -> tuple[bool, str]:
             if cancelled.is_set():
                 return False, ""
             began, cluster = time.monotonic(), shared[client]
+            clock = arguments.clock or list(CLOCKS)[number % len(CLOCKS)]
             try:
                 if isinstance(scenario, OutageScenario):
                     if scenario.own_cluster:
@@ -195,17 +199,19 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
                 elif scenario.brokers > 1:
                     respawn = "100ms" if isinstance(scenario, SpoolScenario) else "0"
                     cluster = Cluster(quorate, data / str(number), scenario.brokers, respawn)
+
+                seen = cluster.with_variables(wrong_clock.variables(clock, client))
                 if isinstance(scenario, OutageScenario):
-                    OutagePlay(cluster, drivers[client], data / f"outage-{number}").run(scenario)
+                    OutagePlay(seen, drivers[client], data / f"outage-{number}").run(scenario)
                 elif isinstance(scenario, ProgramScenario):
-                    ProgramPlay(cluster, programs[client], f"p{number}").run(scenario, client)
+                    ProgramPlay(seen, programs[client], f"p{number}").run(scenario, client)
                 elif isinstance(scenario, SpoolScenario):
                     spool = data / f"spool-{number}"
-                    SpoolPlay(cluster, opens[client], spool, full=arguments.full).run(scenario)
+                    SpoolPlay(seen, opens[client], spool, full=arguments.full).run(scenario)
                 else:
-                    Play(scenario, cluster, starts[client], f"p{number}-").run(cancelled.is_set)
+                    Play(scenario, seen, starts[client], f"p{number}-").run(cancelled.is_set)
             except Failure as failure:
-                return False, f"FAILED {scenario} --client {client}\n    {failure}"
+                return False, f"FAILED {scenario} --client {client} --clock {clock}\n    {failure}"
             finally:
                 if cluster is not shared[client]:
                     cluster.stop()

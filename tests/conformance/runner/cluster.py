@@ -1,5 +1,6 @@
 """A development cluster on this machine, and requests to its HTTP gateways."""
 
+import copy
 import http.client
 import json
 import os
@@ -52,6 +53,12 @@ class Cluster:
         self._ca_file: str = ready["ca_file"]
         self.authority = directory / "data/certs"
         self._token_file = directory / "data/gateway/token"
+
+    def with_variables(self, variables: dict[str, str]) -> "Cluster":
+        """The same cluster, whose clients also get these variables."""
+        view = copy.copy(self)
+        view.environment = self.environment | variables
+        return view
 
     def gateway_environment(self, broker: int) -> dict[str, str]:
         """What `quorate dev -- COMMAND` sets for a client of a gateway."""

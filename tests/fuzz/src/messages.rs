@@ -229,6 +229,7 @@ pub(crate) fn run(input: &[u8]) {
         0x41: GroupOwners,
         0x42: RestoreGroupOwner,
         0x43: GroupPauses,
+        0x44: PublisherTopics,
         0x1E: AnswerDeliveries,
         0x1F: DeliveriesAnswered,
         0xE2: ForCaller,

@@ -196,6 +196,12 @@ fn parse(text: &AccessRuleText) -> Result<AccessRule, MetadataError> {
         Some(groups) => (groups, "consumer group"),
         None => (on, "topic"),
     };
+    if names.contains(',') {
+        return Err(MetadataError::invalid(format!(
+            "`{}` has a comma: a rule has one name or prefix, so give each by itself",
+            names.escape_debug()
+        )));
+    }
     // `*` may stand for a letter, so the rest follows the rules of names.
     let name = names.strip_suffix('*').map(|start| format!("{start}x"));
     TopicName::try_from(name.as_deref().unwrap_or(names))

@@ -90,6 +90,8 @@ const ISSUERS: u8 = 26;
 const GROUP_PAUSES: u8 = 27;
 /// Feature level 10.
 const GROUP_OWNERS: u8 = 28;
+/// The topics with the setting `store_publisher`. Feature level 10.
+const PUBLISHER_TOPICS: u8 = 29;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -229,7 +231,39 @@ fn encode_later_parts(writer: &mut Writer, state: &State) {
         writer.u8(GROUP_OWNERS);
         encode_owners(writer, &state.topology);
     }
+    encode_publisher_topics(writer, &state.topology);
     writer.u8(END_OF_PARTS);
+}
+
+fn encode_publisher_topics(writer: &mut Writer, topology: &Topology) {
+    let topics = topology.topics.values();
+    let storing: Vec<_> = topics.filter(|one| one.settings.store_publisher).collect();
+    if storing.is_empty() {
+        return;
+    }
+
+    writer.u8(PUBLISHER_TOPICS);
+    writer.count(storing.len());
+    for topic in storing {
+        writer.u128(topic.id.get());
+    }
+}
+
+fn decode_publisher_topics(
+    reader: &mut Reader<'_>,
+    topology: &mut Topology,
+) -> Result<(), CodecError> {
+    for _ in 0..reader.count("topics", TOPICS_MAX)? {
+        let found = topology.topic(TopicId::new(reader.u128()?));
+        let Some(topic) = found.filter(|topic| !topic.settings.store_publisher) else {
+            return Err(CodecError::Invalid("a topic is unknown or appears twice"));
+        };
+
+        let mut topic = Topic::clone(topic);
+        topic.settings.store_publisher = true;
+        topology.put_topic(topic);
+    }
+    Ok(())
 }
 
 fn encode_copies(writer: &mut Writer, copies: &TopicCopies) {
@@ -420,6 +454,10 @@ fn decode_later_parts(
     }
     if part == GROUP_OWNERS {
         decode_owners(reader, Arc::make_mut(&mut state.topology))?;
+        part = reader.u8()?;
+    }
+    if part == PUBLISHER_TOPICS {
+        decode_publisher_topics(reader, Arc::make_mut(&mut state.topology))?;
         part = reader.u8()?;
     }
     match part {

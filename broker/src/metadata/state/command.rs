@@ -63,6 +63,8 @@ const MARK_COPIES: u8 = 35;
 const SET_FENCE: u8 = 36;
 const TOPIC_QUOTA: u8 = 37;
 const PRODUCER_NAME: u8 = 41;
+/// As `CREATE_TOPIC`, with the setting `store_publisher`. Needs feature level 10.
+const CREATE_PUBLISHER_TOPIC: u8 = 42;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -232,6 +234,9 @@ impl Command {
             Self::InitCluster { .. } => INIT_CLUSTER,
             Self::SetClusterId(_) => SET_CLUSTER_ID,
             Self::RegisterBroker { .. } => REGISTER_BROKER,
+            Self::CreateTopic { settings, .. } if settings.store_publisher => {
+                CREATE_PUBLISHER_TOPIC
+            }
             Self::CreateTopic { .. } => CREATE_TOPIC,
             Self::DeleteTopic { .. } => DELETE_TOPIC,
             Self::CreateCopy { .. } => CREATE_COPY,
@@ -403,12 +408,15 @@ impl Command {
                 id: BrokerId::new(reader.u16()?),
                 registration: decode_registration(reader)?,
             },
-            CREATE_TOPIC => Self::CreateTopic {
+            CREATE_TOPIC | CREATE_PUBLISHER_TOPIC => Self::CreateTopic {
                 id: TopicId::new(reader.u128()?),
                 name: decode_name(reader)?,
                 partitions: reader.u32()?,
                 replicas: reader.u32()?,
-                settings: decode_settings(reader)?,
+                settings: TopicSettings {
+                    store_publisher: tag == CREATE_PUBLISHER_TOPIC,
+                    ..decode_settings(reader)?
+                },
                 segment_bytes: ByteSize::new(reader.u64()?),
             },
             CREATE_COPY => Self::decode_copy(reader)?,

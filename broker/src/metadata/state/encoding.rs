@@ -268,5 +268,7 @@ pub(crate) fn decode_settings(reader: &mut Reader<'_>) -> Result<TopicSettings, 
         dedup_ids_max: reader.u32()?,
         segment_age_ms: reader.u64()?,
         record_bytes_max: reader.u32()?,
+        // The tag of the command has it, or a part of the checkpoint.
+        store_publisher: false,
     })
 }

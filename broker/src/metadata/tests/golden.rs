@@ -373,6 +373,27 @@ fn pauses_have_stable_bytes_and_end_with_their_group() {
 }
 
 #[test]
+fn topic_that_stores_publishers_has_stable_bytes() {
+    let mut command = create(14 << 90, "readings");
+    if let Command::CreateTopic {
+        settings, replicas, ..
+    } = &mut command
+    {
+        settings.store_publisher = true;
+        *replicas = 1;
+    }
+    let mut state = state_of_level_1();
+    state.feature_level = 10;
+
+    let command = check_command("command.create_publisher_topic", 20, command);
+    drop(state.apply_once(logged(20, command)));
+
+    let topic = state.topology.topic(TopicId::new(14 << 90)).unwrap();
+    assert!(topic.settings.store_publisher);
+    check_checkpoint("checkpoint.v2.publishers", &state);
+}
+
+#[test]
 fn owners_have_stable_bytes_and_the_first_claim_wins() {
     let application = |name| GroupOwner::Application(Text::clipped(name));
     let claim = |name| {

@@ -45,7 +45,7 @@ impl BatchFingerprint {
             epoch: draft.producer_epoch(),
             base_sequence: draft.base_sequence(),
             count: draft.record_count(),
-            body_crc: draft.body_crc(),
+            body_crc: draft.sent_crc(),
         }
     }
 
@@ -55,7 +55,7 @@ impl BatchFingerprint {
             epoch: batch.producer_epoch(),
             base_sequence: batch.base_sequence(),
             count: batch.record_count(),
-            body_crc: batch.body_crc(),
+            body_crc: batch.sent_crc(),
         }
     }
 }

@@ -18,8 +18,8 @@ use quorate_net::memory::Party;
 use quorate_net::waits::ClientWaits;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, MemberProcess, ProducerId, RemoteWorker,
-    ReplicaId, SessionId, Text,
+    Bounded, BrokerId, ErrorCode, FEATURE_PUBLISHERS, FEATURE_TIME, GoAway, GoAwayReason,
+    MemberProcess, ProducerId, RemoteWorker, ReplicaId, SessionId, Text,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -56,6 +56,8 @@ pub(crate) struct SessionParams {
     pub(crate) library: Box<str>,
     /// The largest batch the client accepts, in bytes.
     pub(crate) batch_bytes_max: u32,
+    /// The features that both sides have.
+    pub(crate) features: u64,
     /// When the connection ends.
     pub(crate) lifetime: Lifetime,
     /// The membership of the broker whose gateway the client is.
@@ -159,6 +161,23 @@ impl Session {
             go_away: self.go_away.clone(),
             granted: GrantedAccess::default(),
         })
+    }
+
+    /// Refuses a client that would take records with a publisher for damaged ones. `has_publisher`
+    /// says whether the client is about to get one from the topic or group `source`.
+    pub(crate) fn check_readable(
+        &self,
+        source: &str,
+        has_publisher: impl FnOnce() -> bool,
+    ) -> Result<(), Refusal> {
+        if self.params.features & FEATURE_PUBLISHERS != 0 || !has_publisher() {
+            return Ok(());
+        }
+        let detail = format!(
+            "the records of {source} name their publishers (store_publisher), which this client \
+             cannot read: upgrade it to version 0.10"
+        );
+        Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, detail))
     }
 
     /// What identifies the process of a group member with this name on this connection.
@@ -472,6 +491,11 @@ impl Session {
     /// Microseconds since the Unix epoch.
     pub(crate) fn now_micros(&self) -> u64 {
         self.service.clock().now_micros()
+    }
+
+    /// Whether the client follows the cluster's clock.
+    pub(crate) fn wants_time(&self) -> bool {
+        self.params.features & FEATURE_TIME != 0
     }
 
     /// Credit for one more stream of batches.

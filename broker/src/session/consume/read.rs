@@ -140,6 +140,7 @@ pub(crate) async fn serve(
             range.next = range.until;
             break;
         }
+        page::check_readable(session, &partition, &batches)?;
         let page = page::append(&mut chunks, batches);
         if !session
             .await_quota(&mut throttle, stream, page.bytes)

@@ -360,6 +360,9 @@ impl SubscribeStream<'_> {
                 return Ok(Some(error.into()));
             }
         };
+        if let Err(refusal) = page::check_readable(session, partition, &batches) {
+            return Ok(Some(refusal));
+        }
         // Before the read, the report could lack a pass that has removed records of this page.
         self.report_compaction().await?;
         if batches.is_empty() && self.partition.is_compacted() {

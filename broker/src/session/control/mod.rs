@@ -12,7 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::internal::CONNECTION_REQUESTS_MAX;
 use quorate_protocol::{
-    Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Request, TopicId,
+    Body, ErrorCode, GoAway, HybridTime, Kind, Message, MetadataRequest, Op, Ping, Pong, Request,
+    TimeMark, TopicId,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -131,6 +132,10 @@ impl Control {
             Kind::PING => {
                 let ping = Ping::decode_frame(&frame.header, &frame.body)?;
                 self.session.handle_ping();
+                if self.session.wants_time() {
+                    let time = HybridTime::from_parts(self.session.now_micros(), 0);
+                    self.stream.send(&TimeMark { time }).await?;
+                }
                 self.stream.send(&Pong { nonce: ping.nonce }).await
             }
             kind => Err(StreamError::unexpected(kind, "CONTROL")),

@@ -504,7 +504,8 @@ impl ProduceStream<'_> {
         trace::begin(tracer, &self.partition, batch)
     }
 
-    /// Parses a batch and checks everything that does not depend on the partition.
+    /// Parses a batch, checks everything that does not depend on the partition's log, and adds the
+    /// publisher.
     fn check(&self, level: AckLevel, batch: BytesMut) -> Result<DraftBatch, AppendError> {
         let draft =
             DraftBatch::parse(batch).map_err(|error| failed(error.code(), &error.to_string()))?;
@@ -520,7 +521,12 @@ impl ProduceStream<'_> {
         }
         let unfenced = self.session.service().metadata().check_fence();
         unfenced.map_err(|error| failed(error.code, &error.detail))?;
-        Ok(draft)
+
+        if !self.partition.settings().get().store_publisher {
+            return Ok(draft);
+        }
+        let named = draft.with_publisher(&self.session.identity().short_name());
+        named.map_err(|error| failed(error.code(), &error.to_string()))
     }
 
     fn arm_check(&mut self, now: Duration) {

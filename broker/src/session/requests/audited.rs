@@ -19,7 +19,9 @@ pub(super) fn is_audited(request: &ClientRequest) -> bool {
 
 fn is_change(request: &ClientRequest) -> bool {
     let is_dry_run = match request {
-        ClientRequest::CreateTopic(wanted, _) => wanted.dry_run,
+        ClientRequest::CreateTopic(wanted, _) | ClientRequest::CreatePublisherTopic(wanted, _) => {
+            wanted.dry_run
+        }
         ClientRequest::CreateCopy(wanted, _) => wanted.topic.dry_run,
         ClientRequest::AlterTopic(wanted, _) => wanted.dry_run,
         ClientRequest::DeleteTopic(wanted, _) => wanted.dry_run,
@@ -43,7 +45,7 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
     let mut action = AuditedAction::new(request.spec().audit_name, access);
     let AuditedAction { name, on, detail } = &mut action;
     match request {
-        ClientRequest::CreateTopic(wanted, _) => {
+        ClientRequest::CreateTopic(wanted, _) | ClientRequest::CreatePublisherTopic(wanted, _) => {
             let partitions = usize::try_from(wanted.partitions).unwrap_or(usize::MAX);
             *detail = counted(partitions, "partition");
         }

@@ -11,7 +11,7 @@ use crate::session::requests::running::Running;
 
 pub(super) async fn list(at: &Running<'_>, wanted: &ListClients) -> ClientList {
     let (list, waits) = select(&at.session.service().clients().measure().await, wanted);
-    *at.mean_waits.lock() = Some(waits);
+    at.fields.lock().mean_waits = Some(waits);
     list
 }
 

@@ -25,8 +25,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_protocol::{
-    Access, Blob, Body, ClientMeanWaits, ClientRequest, DecodeError, ErrorCode, ForCaller,
-    GroupChangeKind, Op, OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
+    Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, GroupChangeKind, Op,
+    OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
 };
 
 use crate::audit::AuditedAction;
@@ -35,7 +35,7 @@ use crate::consumer_groups::{JobAction, MoveKind};
 use crate::metadata::{HistoryEntry, Topology};
 use crate::session::connection::Session;
 use crate::session::consume::newest;
-use crate::session::requests::running::{Running, invalid};
+use crate::session::requests::running::{BodyFields, Running, invalid};
 use crate::session::stream::Refusal;
 use crate::session::stream::deadline::limited;
 
@@ -56,16 +56,24 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
     };
     let lists_topics = page.is_some() || matches!(*wanted, ClientRequest::ListTopics(..));
     let before = lists_topics.then(|| session.service().topology());
-    let mean_waits = Mutex::default();
-    let outcome = run(&session, request, &wanted, &mean_waits).await;
+    let fields = Mutex::default();
+    let outcome = run(&session, request, &wanted, &fields).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
     if tagged.reply.code.is_ok() {
+        let BodyFields {
+            mean_waits,
+            publishers,
+        } = fields.into_inner();
+        // Without this field, the client would take the setting for false.
+        if publishers.is_some_and(|field| !tagged.add(&field)) {
+            return TaggedReply::new(reply(request.correlation, Err(too_large())));
+        }
         add_fields(&session, &wanted, &mut tagged);
         if let ClientRequest::ListJobDetails(wanted, _) = &*wanted {
             Box::pin(groups::add_job_retries(&session, wanted, &mut tagged)).await;
         }
-        if let Some(waits) = mean_waits.into_inner() {
+        if let Some(waits) = mean_waits {
             tagged.add(&waits);
         }
         if let Some(before) = before {
@@ -149,7 +157,7 @@ async fn run(
     session: &Arc<Session>,
     request: &Request,
     wanted: &ClientRequest,
-    mean_waits: &Mutex<Option<ClientMeanWaits>>,
+    fields: &Mutex<BodyFields>,
 ) -> ReplyBody {
     let service = session.service();
     let spec = wanted.spec();
@@ -161,7 +169,7 @@ async fn run(
         session,
         number: request.correlation,
         action: change.as_ref(),
-        mean_waits,
+        fields,
         metadata: match &change {
             Some(change) => service.metadata().noting(HistoryEntry {
                 time_us: session.now_micros(),
@@ -178,8 +186,7 @@ async fn run(
         check_fence(session, wanted)?;
         check_current(session, wanted).await?;
         let body = execute(&running, wanted).await?;
-        Blob::new(body)
-            .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
+        Blob::new(body).map_err(|_| too_large())
     });
     let outcome = tokio::select! {
         biased;
@@ -211,6 +218,10 @@ async fn run(
         session.requester().record(action, failure);
     }
     outcome
+}
+
+fn too_large() -> Refusal {
+    invalid("the reply does not fit one frame: request fewer topics")
 }
 
 fn action_of(session: &Session, request: &ClientRequest, access: Access<'_>) -> AuditedAction {
@@ -290,7 +301,7 @@ fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal
     use ClientRequest as R;
     let is_forbidden = match request {
         // A new topic would take the name that the failback needs.
-        R::CreateTopic(..) | R::FindSpool(..) => true,
+        R::CreateTopic(..) | R::CreatePublisherTopic(..) | R::FindSpool(..) => true,
         R::ChangeGroup(change, _) => change.kind != GroupChangeKind::DELETE && !change.dry_run,
         R::DropParked(parked, _) => !parked.dry_run,
         // This cluster does not learn what the other one revokes, and the other one would accept
@@ -312,11 +323,12 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
     Ok(match request {
         R::Metadata(r, rpc) => rpc.reply(&topics::metadata(session, r).await?),
         R::CreateTopic(r, rpc) => rpc.reply(&topics::create(at, r).await?),
+        R::CreatePublisherTopic(r, rpc) => rpc.reply(&topics::create_with_publisher(at, r).await?),
         R::AlterTopic(r, rpc) => rpc.reply(&topics::alter(at, r).await?),
         R::DeleteTopic(r, rpc) => rpc.reply(&topics::delete(at, r).await?),
         R::DeleteRecords(r, rpc) => rpc.reply(&topics::delete_records(at, r).await?),
-        R::ListTopics(_, rpc) => rpc.reply(&topics::list(session, None).await),
-        R::DescribeTopic(r, rpc) => rpc.reply(&topics::describe(session, r).await?),
+        R::ListTopics(_, rpc) => rpc.reply(&topics::list(at, None).await),
+        R::DescribeTopic(r, rpc) => rpc.reply(&topics::describe(at, r).await?),
         R::DescribeDedupWindow(r, rpc) => rpc.reply(&topics::dedup_window(session, r)?),
         R::FindNewest(r, rpc) => rpc.reply(&newest::find(session, r).await?),
         R::FindSpool(r, rpc) => rpc.reply(&spools::find(session, *r).await?),
@@ -366,7 +378,7 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::JoinAsBroker(r, rpc) => rpc.reply(&join::join_as_broker(at, r).await?),
         R::RenewCertificate(r, rpc) => rpc.reply(&join::renew_certificate(at, *r).await?),
         R::ChangeTopicQuota(r, rpc) => rpc.reply(&quotas::change_of_topics(at, r).await?),
-        R::ListTopicPage(r, rpc) => rpc.reply(&topics::list(session, Some(r)).await),
+        R::ListTopicPage(r, rpc) => rpc.reply(&topics::list(at, Some(r)).await),
         R::ListClients(r, rpc) => rpc.reply(&clients::list(at, r).await),
         R::MarkCopies(r, rpc) => rpc.reply(&at.metadata.mark_copies(r).await?),
         R::ListProducerNames(r, rpc) => rpc.reply(&at.metadata.producer_names(r)?),

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::ClientMeanWaits;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{ClientMeanWaits, ErrorCode, PublisherTopics, TopicSettings};
 
 use crate::audit::AuditedAction;
 use crate::consumer_groups::GroupError;
@@ -21,11 +20,22 @@ pub(super) struct Running<'a> {
     pub(super) metadata: Metadata,
     /// `None` if the request is not audited, as a dry run.
     pub(super) action: Option<&'a AuditedAction>,
-    /// A tagged field of the reply that comes from the same measurement as its body.
-    pub(super) mean_waits: &'a Mutex<Option<ClientMeanWaits>>,
+    pub(super) fields: &'a Mutex<BodyFields>,
+}
+
+/// The tagged fields of a reply that come from the same state as its body.
+#[derive(Default)]
+pub(super) struct BodyFields {
+    pub(super) mean_waits: Option<ClientMeanWaits>,
+    pub(super) publishers: Option<PublisherTopics>,
 }
 
 impl Running<'_> {
+    /// Notes the settings in the reply, whose layout lacks one of them.
+    pub(super) fn note_settings<'a>(&self, settings: impl IntoIterator<Item = &'a TopicSettings>) {
+        self.fields.lock().publishers = PublisherTopics::of(settings);
+    }
+
     /// Call before a change in a partition's log, which the next leader may commit after this
     /// broker has crashed.
     pub(super) async fn audit_intent(&self) {

@@ -126,6 +126,15 @@ pub(super) async fn create(
     Ok(created)
 }
 
+pub(super) async fn create_with_publisher(
+    running: &Running<'_>,
+    wanted: &CreateTopic,
+) -> Result<TopicCreated, Refusal> {
+    let mut wanted = wanted.clone();
+    wanted.settings.store_publisher = true;
+    create(running, &wanted).await
+}
+
 pub(super) async fn alter(
     running: &Running<'_>,
     wanted: &AlterTopic,
@@ -145,6 +154,7 @@ pub(super) async fn alter(
         let changes = changes.join(" ");
         tracing::info!(session = %session.id(), request, topic = name, changes, "topic changed");
     }
+    running.note_settings([&altered.settings]);
     Ok(altered)
 }
 
@@ -206,7 +216,8 @@ pub(super) async fn delete_records(
 }
 
 /// The topics that the client may see: all, or a page.
-pub(super) async fn list(session: &Session, page: Option<&ListTopicPage>) -> TopicList {
+pub(super) async fn list(running: &Running<'_>, page: Option<&ListTopicPage>) -> TopicList {
+    let session = running.session;
     let service = session.service();
     let topology = service.topology();
     let leaders = service.metadata().leaders();
@@ -219,6 +230,7 @@ pub(super) async fn list(session: &Session, page: Option<&ListTopicPage>) -> Top
         .filter(|topic| topic.name.as_str() > after);
     let seen: Vec<_> = later.filter(|topic| may_see(topic)).take(count).collect();
     refresh(session, seen.iter().copied()).await;
+    running.note_settings(seen.iter().map(|topic| &topic.settings));
     metadata::describe::topic_list(seen.into_iter(), leaders)
 }
 
@@ -273,9 +285,10 @@ pub(super) fn list_copies(session: &Session, wanted: &ListCopies) -> CopyList {
 }
 
 pub(super) async fn describe(
-    session: &Session,
+    running: &Running<'_>,
     wanted: &DescribeTopic,
 ) -> Result<TopicDescription, Refusal> {
+    let session = running.session;
     let service = session.service();
     let name = TopicName::try_from(wanted.name.as_str()).map_err(invalid)?;
     let topology = service.topology();
@@ -284,6 +297,7 @@ pub(super) async fn describe(
     };
     let leaders = service.metadata().leaders();
     refresh(session, [topic]).await;
+    running.note_settings([&topic.settings]);
     Ok(metadata::describe::topic_description(topic, leaders))
 }
 

@@ -71,6 +71,7 @@ fn consequence(kind: DefinitionKind, name: &str, old: &str, new: &str) -> Option
         ),
         "dedup_window_ms" | "dedup_ids_max" => (is_lower(), "message ids are forgotten sooner"),
         "record_bytes_max" => (is_lower(), "larger messages are refused"),
+        "store_publisher" => (new == "false", "new records do not name their publisher"),
         "retry_attempts_max" => (is_lower_unless_0(), "a failing record is given up sooner"),
         "retry_backoff_ms" => (is_lower(), "a failing record uses its attempts sooner"),
         "dead_letter" => (new.is_empty(), "no copy of a failed record is kept"),
@@ -103,6 +104,7 @@ mod tests {
             "dedup_window_ms" | "retry_backoff_ms" => &["10s", "9s"],
             "dedup_ids_max" => &["none", "10", "0"],
             "record_bytes_max" => &["1MiB", "2KiB"],
+            "store_publisher" => &["true", "false"],
             "dead_letter" => &["failed", ""],
             "release" => &["false", "true"],
             // These are fixed, or no value is weaker than another.

@@ -1,6 +1,6 @@
 //! `quorate cert revoke`: revokes certificates before they expire.
 
-use quorate::admin::{JoinTokenSummary, Revocation, RevocationReport};
+use quorate::admin::{Admin, ClientQuery, JoinTokenSummary, Revocation, RevocationReport};
 use serde::Serialize;
 
 use crate::client::settings::ConnectionOptions;
@@ -89,8 +89,50 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         } else {
             change
         };
-        print(change.report().await?, &arguments, output)
+        // The revocation ends the connections and tokens that would show the name.
+        let is_unknown = !arguments.undo && matches!(is_known(&admin, principal).await, Ok(false));
+        let report = change.report().await?;
+
+        if is_unknown {
+            let principal = &report.revocation.principal;
+            let unknown = format!("no access rule, token or connection has the name {principal}");
+            output.warning(
+                &Failure::usage(unknown)
+                    .with_help("check its spelling: quorate acl list, quorate cluster clients"),
+            );
+        }
+        print(report, &arguments, output)
     }))
+}
+
+/// Whether the cluster has a trace of this principal. A pattern in a rule does not count, because
+/// it covers a misspelt name too.
+async fn is_known(admin: &Admin, principal: &str) -> quorate::Result<bool> {
+    let rules = admin.access_rules().await?.rules;
+    if rules.iter().any(|rule| rule.principals == principal) {
+        return Ok(true);
+    }
+    let tokens = admin.join_tokens().await?;
+    if tokens.iter().any(|token| token.principal == principal) {
+        return Ok(true);
+    }
+    if !admin.gateway_tokens(principal).await?.is_empty() {
+        return Ok(true);
+    }
+    let used = admin.used_access().await?.used;
+    if used.iter().any(|access| access.principal == principal) {
+        return Ok(true);
+    }
+
+    let query = ClientQuery {
+        filter: principal.to_owned(),
+        waiting: false,
+        limit: ClientQuery::LIMIT_MAX,
+    };
+    let connected = admin.clients(&query).await?.clients;
+    Ok(connected
+        .iter()
+        .any(|(_, client, _)| client.principal.as_str() == principal))
 }
 
 fn print(

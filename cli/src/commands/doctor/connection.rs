@@ -15,9 +15,12 @@ use crate::commands::acl::OpenCluster;
 use crate::commands::doctor::{health, links};
 use crate::failure::Failure;
 use crate::output::check::{Check, Status};
+use crate::process::clock;
 
 /// How long a connection may take to find its largest datagram.
 const DISCOVERY_MAX: Duration = Duration::from_secs(2);
+/// The clocks of brokers must agree within this time too.
+const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(1);
 
 /// Connects to each configured address, and to every broker of the cluster.
 pub(super) async fn examine(
@@ -152,6 +155,7 @@ async fn of_cluster(
         }
     }
     checks.push(same_cluster(&cluster, identity));
+    checks.push(own_clock(client));
     checks.extend(unanswered);
     checks.extend(health::of_cluster(&views));
     checks.extend(match OpenCluster::find(&client.admin()).await {
@@ -208,6 +212,23 @@ async fn resolved(address: &str) -> String {
         }
         Err(error) => format!("; another lookup of the name has failed: {error}"),
     }
+}
+
+fn own_clock(client: &Client) -> Check {
+    let (difference, side) = match clock::wall().duration_since(client.cluster_time()) {
+        Ok(ahead) => (ahead, "ahead of"),
+        Err(behind) => (behind.duration(), "behind"),
+    };
+    let seconds = difference.as_secs_f64();
+    let detail = format!("this machine is {seconds:.3} s {side} the cluster");
+
+    if difference <= CLOCK_OFFSET_MAX {
+        return Check::ok("clock", detail);
+    }
+    Check::warn("clock", detail).with_help(
+        "durations follow the cluster's clock, but not the timestamps of messages and the times \
+         that programs compute: set the clock, or check NTP",
+    )
 }
 
 fn same_cluster(cluster: &Cluster, identity: Option<&Identity>) -> Check {

@@ -26,10 +26,8 @@ pub(super) async fn publish(
         () = stop.requested() => return Err(Failure::silent(Exit::Interrupted)),
         drafts = read_all(&mut pipeline.source, shared_bytes) => drafts?,
     };
-    // With one time, the messages also become due and expire together.
-    let now = clock::wall();
     let messages = (0..).zip(drafts);
-    let messages = messages.map(|(index, draft)| pipeline.template.message(index, draft, || now));
+    let messages = messages.map(|(index, draft)| pipeline.template.message(index, draft));
     let sent = clock::now();
     let receipts = tokio::select! {
         biased;

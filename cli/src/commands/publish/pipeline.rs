@@ -163,7 +163,7 @@ impl Pipeline {
             tokio::time::sleep_until(start + rate.due(index)).await;
         }
         let line = draft.line;
-        let message = self.template.message(index, draft, clock::wall);
+        let message = self.template.message(index, draft);
         let at = clock::now();
         let delivery = producer.send(message).await;
         Ok(Some(SentMessage {

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 
 use crate::commands::publish::draft::{Draft, HEADER_FRAMING_BYTES};
 
-/// These say where and when the original was stored. The new record gets its own.
-const IGNORED_FIELDS: [&str; 7] = [
+/// These say where, when and by whom the original was stored. The new record gets its own.
+const IGNORED_FIELDS: [&str; 9] = [
     "topic",
     "partition",
     "offset",
@@ -20,6 +20,8 @@ const IGNORED_FIELDS: [&str; 7] = [
     "producer_timestamp",
     "broker",
     "late",
+    "publisher",
+    "tombstone_at_expiry",
 ];
 
 /// The parts of one JSON object, or what is wrong with it.

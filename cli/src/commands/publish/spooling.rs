@@ -161,7 +161,7 @@ async fn read_all<'a>(
         let read = ReadMessage {
             index,
             line: draft.line,
-            message: template.message(index, draft, clock::wall),
+            message: template.message(index, draft),
             _share: share,
         };
         if queue.send(read).await.is_err() {

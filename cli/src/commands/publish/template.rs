@@ -1,6 +1,6 @@
 //! The properties that all messages of one `pub` command share.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use quorate::{Message, MessageId};
 
@@ -33,13 +33,7 @@ impl Template {
         self.expect_end.is_some() && !self.single && !self.atomic
     }
 
-    /// `now` is the clock from which the delay and the time to live count.
-    pub(super) fn message(
-        &self,
-        index: u64,
-        draft: Draft,
-        now: impl Fn() -> SystemTime,
-    ) -> Message {
+    pub(super) fn message(&self, index: u64, draft: Draft) -> Message {
         let value = draft.value.filter(|_| !self.deletes);
         let mut message = value.map_or_else(Message::empty, Message::new);
         if let Some(key) = draft.key {
@@ -63,11 +57,11 @@ impl Template {
         if let Some(partition) = self.partition {
             message = message.partition(partition);
         }
-        if let Some(time) = self.delay.and_then(|delay| now().checked_add(delay)) {
-            message = message.deliver_at(time);
+        if let Some(delay) = self.delay {
+            message = message.delay(delay);
         }
-        if let Some(time) = self.ttl.and_then(|ttl| now().checked_add(ttl)) {
-            message = message.expires_at(time);
+        if let Some(ttl) = self.ttl {
+            message = message.ttl(ttl);
         }
         if let Some(newest) = self.expect_newest {
             message = message.expect_newest(newest);

@@ -56,6 +56,9 @@ pub(crate) struct Arguments {
     /// A cap on the message ids that a partition remembers, or none [default: none]
     #[arg(long, value_name = "COUNT")]
     dedup_ids_max: Option<String>,
+    /// Each record names the principal that has published it
+    #[arg(long)]
+    store_publisher: bool,
     /// Succeed if the topic exists
     #[arg(long)]
     if_not_exists: bool,
@@ -81,6 +84,9 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         arguments.dedup_window.map(values::setting),
     );
     settings.flag_if("topic.dedup_ids_max", arguments.dedup_ids_max.clone());
+    if arguments.store_publisher {
+        settings.flag("topic.store_publisher", "true");
+    }
     runtime::run(create(&arguments, &settings, &invocation.output))
 }
 

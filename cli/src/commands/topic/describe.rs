@@ -142,6 +142,7 @@ fn print(described: &DescribeOutput, output: &Output) -> Result<(), Failure> {
         ("dedup_ids_max", cap),
         ("segment_age_ms", details.segment_age_ms.to_string()),
         ("record_bytes_max", details.record_bytes_max.to_string()),
+        ("store_publisher", details.store_publisher.to_string()),
     ];
     output.line(&summary.name)?;
     for (name, value) in settings.into_iter().chain(copy_lines(described)) {

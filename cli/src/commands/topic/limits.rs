@@ -19,6 +19,7 @@ fn value(settings: &TopicSettings, name: &str) -> Option<String> {
         "dedup_window_ms" => duration(settings.dedup_window),
         "dedup_ids_max" => settings.dedup_ids_max.to_string(),
         "record_bytes_max" => size(settings.record_bytes_max.into()),
+        "store_publisher" => settings.store_publisher.to_string(),
         "ack" => settings.ack.as_str().to_owned(),
         _ => return None,
     })

@@ -49,6 +49,9 @@ pub(crate) struct Arguments {
     /// The largest record, such as 2MiB
     #[arg(long, value_name = "BYTES")]
     record_bytes: Option<String>,
+    /// Whether each new record names the principal that has published it
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    store_publisher: Option<bool>,
     /// Refused: it cannot change
     #[arg(long, value_name = "KIND", hide = true)]
     storage: Option<String>,
@@ -73,6 +76,10 @@ impl Arguments {
             ("dedup_window_ms", self.dedup_window.map(values::setting)),
             ("dedup_ids_max", self.dedup_ids_max.clone()),
             ("record_bytes_max", self.record_bytes.clone()),
+            (
+                "store_publisher",
+                self.store_publisher.map(|on| on.to_string()),
+            ),
             ("storage", self.storage.clone()),
             ("flush", self.flush.clone()),
         ];

@@ -90,6 +90,36 @@ static void expiry(quorate_client_t *client) {
   OK(quorate_consumer_close(consumer, 0));
 }
 
+static void publisher_and_durations(quorate_client_t *client) {
+  static const quorate_header_t forged = {"publisher", "client/lathe", 12};
+  quorate_config_t *config = quorate_config_new();
+  quorate_message_t reading = text("7");
+  quorate_consumer_t *consumer;
+  quorate_batch_t *batch;
+  const quorate_record_t *record;
+  OK(quorate_config_set(config, "topic.store_publisher", "true"));
+  OK(quorate_topic_create(client, "readings", config, WAIT));
+  quorate_config_free(config);
+
+  reading.headers = &forged;
+  reading.headers_len = 1;
+  reading.timestamp_us = 1700000000000000;
+  reading.ttl_us = 3600000000;
+  OK(quorate_publish(client, "readings", &reading, WAIT, NULL));
+  reading.expires_at_us = 7258118400000000;
+  IS(quorate_publish(client, "readings", &reading, WAIT, NULL), QUORATE_E_INVALID_ARGUMENT);
+
+  consumer = subscribed(client, "readings", "subscribe.from", "earliest");
+  OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
+  record = quorate_batch_at(batch, 0);
+  CHECK(record->publisher != NULL && strncmp(record->publisher, "admin/", 6) == 0);
+  CHECK(record->producer_timestamp_us == 1700000000000000);
+  CHECK(strcmp(record->headers[1].name, "quorate-expires") == 0);
+  CHECK(record->headers[1].value_len == 16);
+  quorate_batch_free(batch);
+  OK(quorate_consumer_close(consumer, 0));
+}
+
 /* Publishes "a" to "d" in one batch. */
 static void first_version(quorate_client_t *client) {
   first_message_t *messages = calloc(4, sizeof *messages);
@@ -150,6 +180,7 @@ static void deletion(quorate_client_t *client) {
 int main(void) {
   quorate_client_t *client = connected();
   expiry(client);
+  publisher_and_durations(client);
   first_version(client);
   position_in_a_batch(client);
   deletion(client);

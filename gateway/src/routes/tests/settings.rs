@@ -52,6 +52,7 @@ impl JsonSchema for TopicSettingsBody {
                 SettingKind::Level => {
                     json!({"type": "string", "enum": ["quorum", "leader", "none"]})
                 }
+                SettingKind::Flag => json!({"type": "boolean"}),
                 SettingKind::Storage | SettingKind::Flush => json!({"type": "string"}),
             };
             schema["description"] = setting.about.into();

@@ -33,13 +33,14 @@ const REQUESTS: [&str; 9] = [
 const MESSAGES: [&str; 13] = [
     "type=ack request_id? topic status=ok client_id resume? position? ts",
     "type=ack request_id? topic status=ok id partition offset term level duplicate ts",
-    "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone?",
+    "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone? \
+     tombstone_at_expiry? publisher?",
     "type=error request_id? error qrt retryable outcome topic? client_id? resume? group? ts",
     "type=info msg=caught_up|topic_deleted|draining topic client_id position? ts",
     "type=info msg=gap topic client_id partition from to reason ts",
     "type=ack request_id? group? status=ok inherited? warnings? lease_ms? member? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \
-     derived_id result_id id_seed topic_id receipt tombstone?",
+     derived_id result_id id_seed topic_id receipt tombstone? tombstone_at_expiry? publisher?",
     "type=info msg=gap topic group partition from to reason ts",
     "type=info msg=draining group ts",
     "type=pong request_id? ts",

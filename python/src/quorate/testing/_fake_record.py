@@ -37,6 +37,7 @@ class FakeRecord(GroupRecord):
         partition: int = 0,
         offset: int = 0,
         timestamp_us: int = 0,
+        publisher: str | None = None,
         attempt: int = 1,
         group: str = "test",
     ) -> _F:
@@ -54,6 +55,8 @@ class FakeRecord(GroupRecord):
             hlc=0,
             broker="test",
             attempt=attempt,
+            producer_timestamp_us=timestamp_us,
+            publisher=publisher,
         )
         record = tuple.__new__(cls, fields)
         record._group = group

@@ -106,7 +106,7 @@ impl ConfigureGroup {
     /// # Errors
     /// A setting is not valid.
     pub async fn effects(&self) -> Result<Vec<String>> {
-        let wanted = by_name(&self.request()?.settings);
+        let wanted = by_name(&self.request().await?.settings);
         Ok(
             if wanted.get("release").is_some_and(|value| value == "true") {
                 self.admin.effects_of_release(&self.name, &wanted).await
@@ -124,14 +124,14 @@ impl ConfigureGroup {
     /// A setting is not valid, this client lacks a right, or no broker answers.
     #[doc(hidden)]
     pub async fn check_rights(&self) -> Result<()> {
-        let request = self.request()?;
+        let request = self.request().await?;
         self.admin
             .ask(rpc::CHECK_GROUP_RIGHTS, &request)
             .await
             .map(drop)
     }
 
-    fn request(&self) -> Result<SetGroup> {
+    async fn request(&self) -> Result<SetGroup> {
         let core = &self.admin.handle.core;
         let mut options = Options::default();
         if self.create {
@@ -150,7 +150,10 @@ impl ConfigureGroup {
             let message = "no setting to change is named, such as retry_attempts_max";
             return Err(Error::invalid(message));
         }
-        let now = core.clock.wall_micros();
+        if let Some(from) = options.group.from {
+            core.check_start(from).await?;
+        }
+        let now = core.cluster_clock.micros();
         Ok(SetGroup {
             name: group_name(&self.name)?,
             settings: options.group.expected(now),
@@ -159,7 +162,7 @@ impl ConfigureGroup {
     }
 
     async fn configure(self) -> Result<ConfiguredGroup> {
-        let request = self.request()?;
+        let request = self.request().await?;
         let lost_answer = LostAnswer {
             maybe_done: format!(
                 "the settings of the group {} may have been stored",

@@ -40,13 +40,16 @@ impl Assigned {
                     continue;
                 }
 
-                let now = self.core.clock.wall_micros();
-                if delivered.record.is_expired(now) {
-                    if !self.core.expiry(&delivered.record.topic).deletes {
+                let now = self.core.cluster_clock.micros();
+                if let Some(expires_us) = delivered.record.expires_micros() {
+                    let deletes = self.core.expiry(&delivered.record.topic).deletes;
+                    delivered.record.tombstone_at_expiry = deletes;
+
+                    if expires_us <= now && !deletes {
                         self.answer(&delivered, Answer::Done, false);
                         continue;
                     }
-                    delivered.record.value = None;
+                    delivered.record.value.take_if(|_| expires_us <= now);
                 }
                 if let Some(wait) = early(&delivered, now)
                     && self.is_too_early(&delivered, wait)

@@ -7,8 +7,8 @@ use library::abi::{quorate_header_t, quorate_message_t};
 use crate::given::Given;
 
 const SIZE: usize = size_of::<quorate_message_t>();
-/// The size in version 0.1.0, without `expires_at_us` and `deliver_at_us`.
-const FIRST_SIZE: usize = SIZE - 16;
+/// The size in version 0.1.0, which ends before `expires_at_us`.
+const FIRST_SIZE: usize = SIZE - 32;
 const WORD: usize = size_of::<usize>();
 /// The largest size that the library accepts for a message of a later version.
 const SIZE_MAX: usize = 1024;
@@ -91,6 +91,8 @@ impl Messages {
         let flags = given.one_of(&[0, 1, 2, u32::MAX]);
         let expires_at_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
         let deliver_at_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
+        let ttl_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
+        let delay_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
         let pair = |low: u32, high: u32| low as usize | (high as usize) << 32;
         let message: [usize; SIZE / WORD] = [
             size,
@@ -105,6 +107,8 @@ impl Messages {
             pair(flags, 0),
             expires_at_us,
             deliver_at_us,
+            ttl_us,
+            delay_us,
         ];
         self.words.extend(message);
     }

@@ -8,8 +8,9 @@ use library::batch::{
     quorate_batch_at, quorate_batch_free, quorate_batch_len, quorate_position_advance,
 };
 use library::consumer::{
-    quorate_consumer_close, quorate_consumer_event_fd, quorate_consumer_lag, quorate_consumer_next,
-    quorate_consumer_position, quorate_consumer_seek, quorate_get, quorate_read, quorate_subscribe,
+    quorate_consumer_close, quorate_consumer_event_fd, quorate_consumer_expiry,
+    quorate_consumer_lag, quorate_consumer_next, quorate_consumer_position, quorate_consumer_seek,
+    quorate_get, quorate_read, quorate_subscribe,
 };
 use library::group::{
     quorate_consumer_close_checked, quorate_consumer_leave, quorate_consumer_next_independent,
@@ -26,7 +27,7 @@ use crate::given::{CallPace, Given};
 use crate::handles::{HandleKind, choose, choose_answering, handles, limit};
 use crate::{Call, groups};
 
-pub const CALLS: [Call; 18] = [
+pub const CALLS: [Call; 19] = [
     get,
     position,
     next,
@@ -36,6 +37,7 @@ pub const CALLS: [Call; 18] = [
     close,
     event_fd,
     lag,
+    expiry,
     read,
     batch_free,
     batch_len,
@@ -174,6 +176,14 @@ fn event_fd(given: &mut Given<'_>) {
 
 fn lag(given: &mut Given<'_>) {
     quorate_consumer_lag(choose(given, HandleKind::Consumer));
+}
+
+fn expiry(given: &mut Given<'_>) {
+    let consumer = choose(given, HandleKind::Consumer);
+    let topic = given.text();
+    let expires_at_us = given.one_of(&[0, 1, u64::MAX]);
+    // SAFETY: the text is NULL or NUL-terminated.
+    assert!(unsafe { quorate_consumer_expiry(consumer, topic.pointer(), expires_at_us) } <= 2);
 }
 
 fn position(given: &mut Given<'_>) {

@@ -1,0 +1,34 @@
+/* Preloaded into a client: shifts its wall clock by WRONG_CLOCK_S seconds. It makes the system call
+ * itself, because a lookup of the C library's function would deadlock with AddressSanitizer. */
+#define _GNU_SOURCE
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <sys/time.h>
+#include <time.h>
+#include <unistd.h>
+
+static long ahead_s;
+
+__attribute__((constructor)) static void read_setting(void) {
+  const char *seconds = getenv("WRONG_CLOCK_S");
+  ahead_s = seconds == NULL ? 0 : atol(seconds);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+  int status = (int)syscall(SYS_clock_gettime, clock, now);
+  if (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) now->tv_sec += ahead_s;
+  return status;
+}
+
+int gettimeofday(struct timeval *restrict now, void *restrict zone) {
+  int status = (int)syscall(SYS_gettimeofday, now, zone);
+  now->tv_sec += ahead_s;
+  return status;
+}
+
+time_t time(time_t *out) {
+  struct timespec now;
+  clock_gettime(CLOCK_REALTIME, &now);
+  if (out != NULL) *out = now.tv_sec;
+  return now.tv_sec;
+}
