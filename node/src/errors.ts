@@ -147,7 +147,8 @@ export function fromConnection(cause: unknown, outcome: Outcome): QuorateError {
   // A host with several addresses has an error for each, and no message.
   const message = (cause.name === 'AggregateError' ? (cause as AggregateError).errors.join(', ') : cause.message).trim();
   if (/CERT|^UNABLE_TO_/.test(code)) {
-    const help = "pass the cluster's CA as `ca`, and use a host name of the gateway's certificate";
+    const isOfTime = code === 'CERT_NOT_YET_VALID' || code === 'CERT_HAS_EXPIRED';
+    const help = isOfTime ? 'check the clock of this machine' : "pass the cluster's CA as `ca`, and use a host name of the gateway's certificate";
     return new UnusableGateway(`TLS: ${message}; ${help}`, { code, outcome, cause });
   }
   return new QuorateError(message, { code, outcome, cause, retryable: true });

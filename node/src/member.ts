@@ -158,6 +158,7 @@ export class Member {
 
     try {
       for (const id of this.#requests.keys()) this.#send(id);
+      if (this.#pauses.take()) this.#giveUpUnstarted();
       this.#advance();
       for await (const message of connection.messages) {
         if (message.type !== 'event') this.#readAtReply = connection.socket.bytesRead;
@@ -209,6 +210,7 @@ export class Member {
     this.#sendAcks();
     // The next join frees the jobs that were sent ahead, because it does not list them.
     if (leaseMs === undefined || this.work.batchWaitMs === undefined) this.#waiting.clear();
+    if (this.#pauses.take() || this.#waking) this.#giveUpUnstarted();
     for (const id of ['stop', 'renew', ...this.#extensions.keys()]) this.#requests.delete(id);
     // The time of a resumed job starts again.
     for (const resolve of this.#extensions.values()) resolve(leaseMs !== undefined);
@@ -428,7 +430,7 @@ export class Member {
       this.#advance();
     });
     for (const job of jobs) {
-      if (this.limitMs > 0) this.#unstarted.add(job.delivery.receipt);
+      this.#unstarted.add(job.delivery.receipt);
       this.#running.set(job.delivery.receipt, { job, handled });
     }
   }
@@ -455,10 +457,21 @@ export class Member {
    */
   #wakeIfPaused(): void {
     if (!this.#pauses.take() || this.#isStopping) return;
+    if (!this.#connection) {
+      this.#giveUpUnstarted();
+      return;
+    }
 
     const id = `wake-${++this.#lastRequest}`;
     this.#waking = { ...(this.#waking ?? Promise.withResolvers()), id };
     this.#request(id, { type: 'ping' });
+  }
+
+  /** After a pause: a new connection reports the lost jobs only some time after its join. */
+  #giveUpUnstarted(): void {
+    this.#requeueWaiting();
+    for (const receipt of this.#unstarted) this.#running.get(receipt)?.job.lose();
+    this.#endWaking();
   }
 
   #endWaking(): void {

@@ -25,7 +25,7 @@ interface Ready {
   gateway_token: string;
 }
 
-const program = process.env.QUORATE_BIN ?? 'quorate';
+export const program = process.env.QUORATE_BIN ?? 'quorate';
 const directory = mkdtempSync(join(tmpdir(), 'quorate-node-'));
 process.env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('QUORATE_')));
 export const environment = { ...process.env, XDG_CONFIG_HOME: join(directory, 'config') };

@@ -1,10 +1,14 @@
 // Wrong clocks, expiry in the client's buffers, pauses, and the publisher of a record.
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
+import { pipeline } from 'node:stream';
+import { test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Job, StoredRecord } from 'quorate';
-import { connect, createTopic, quorate } from './cluster.js';
+import { connect, createTopic, environment, gateways, program, quorate } from './cluster.js';
 
 const client = connect();
 const TTL_MS = 2_000;
@@ -31,7 +35,7 @@ test('delay and expiry do not depend on the clock of the program', async (t) => 
   }
 });
 
-for (const [storage, expected] of [['durable', ['first', 'last']], ['compacted', ['first', '', 'last']]] as const) {
+for (const [storage, expected] of [['file', ['first', 'last']], ['compacted', ['first', '', 'last']]] as const) {
   const messages = [{ key: 'a', value: 'first' }, { key: 'b', value: 'brief', ttlMs: TTL_MS }, { key: 'c', value: 'last' }];
 
   test(`record of a ${storage} topic expires while it waits for the loop`, async () => {
@@ -62,22 +66,53 @@ for (const [storage, expected] of [['durable', ['first', 'last']], ['compacted',
   });
 }
 
-test('worker starts no job that it has lost while its process stood still', async () => {
-  await createTopic('paused');
-  await client.publish('paused', ['first', 'second', 'third'].map((value) => ({ value })));
+/** Relays to the first gateway and can end its present connections, or delay what they carry. */
+async function relay(t: TestContext): Promise<{ url: string; cut: () => void; delay: (ms: number) => void }> {
+  const { hostname, port } = new URL(gateways[0] ?? '');
+  const sockets: Socket[] = [];
+  const server = createServer((near) => {
+    const far = createConnection(Number(port), hostname);
+    sockets.push(near, far);
+    pipeline(near, far, near, () => undefined);
+  });
+  await once(server.listen(0, hostname), 'listening');
 
-  const stop = new AbortController();
-  const attempts: string[] = [];
-  const handler = (job: Job): void => {
-    attempts.push(`${job.text()}#${job.attempt}`);
-    if (attempts.length === 1) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_000);
-    if (attempts.filter((one) => one.endsWith('#2')).length === 3) stop.abort();
+  const cut = (): void => sockets.splice(0).forEach((socket) => socket.destroy());
+  const delay = (ms: number): void => {
+    for (const socket of sockets) socket.cork();
+    setTimeout(() => sockets.forEach((socket) => socket.uncork()), ms);
   };
-  const settings = { order: 'none', handle_timeout_ms: 2_000, retry_backoff_ms: 0 } as const;
-  await connect({ onWarning: () => undefined }).run('paused', ['paused'], handler, { parallel: 3, settings, signal: stop.signal });
+  t.after(cut);
+  t.after(() => server.close());
+  return { url: `https://${hostname}:${(server.address() as AddressInfo).port}`, cut, delay };
+}
 
-  assert.deepEqual(attempts.filter((one) => one.endsWith('#1')), ['first#1']);
-});
+for (const topic of ['connected', 'disconnected']) {
+  test(`${topic} worker starts no job that it has lost while its process stood still`, async (t) => {
+    await createTopic(topic);
+    await client.publish(topic, ['first', 'second', 'third'].map((value) => ({ value })));
+    const { url, cut, delay } = await relay(t);
+
+    const standStill = (): void => {
+      if (topic === 'disconnected') cut();
+      for (const offset of [1, 2]) execFileSync(program, ['group', 'done', topic, `${topic}/0@${offset}`, '--yes'], { env: environment });
+      execFileSync(program, ['pub', topic, 'last'], { env: environment });
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_500);
+      // After a suspend, the network comes back later than the program.
+      delay(1_000);
+    };
+    const stop = new AbortController();
+    const started: string[] = [];
+    const handler = (job: Job): void => {
+      if (started.push(job.text()) === 1) standStill();
+      if (job.text() === 'last') stop.abort();
+    };
+    const worker = connect({ gateways: [url], onWarning: () => undefined });
+    await worker.run(topic, [topic], handler, { parallel: 3, settings: { order: 'none' }, signal: stop.signal });
+
+    assert.deepEqual([...new Set(started)], ['first', 'last']);
+  });
+}
 
 test('record names the principal of the token, whatever its message says', async () => {
   await client.createTopic('named', { store_publisher: true });

@@ -252,7 +252,7 @@ def test_gap_is_reported_in_its_place(topic: str) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("storage", ["durable", "compacted"])
+@pytest.mark.parametrize("storage", ["file", "compacted"])
 def test_record_expires_while_it_waits_for_the_program(
     client: quorate.blocking.Client, topic: str, storage: str
 ) -> None:
@@ -285,5 +285,5 @@ def test_record_has_its_publisher_and_the_time_of_its_producer(
     client.publish(topic, "7", headers={"publisher": "client/lathe"}, timestamp=measured)
 
     with client.group(topic, [topic]) as group, next(iter(group)) as job:
-        for record in (job, *client.read(topic).page().records):
+        for record in (job, *client.read(topic).records):
             assert (record.publisher, record.producer_timestamp) == ("admin/admin", measured)

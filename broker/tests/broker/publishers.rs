@@ -122,7 +122,7 @@ async fn client_of_the_last_release_publishes_and_is_refused_as_a_reader() {
     let mut subscriber = raw.subscribe(topic, earliest, 1 << 20).await;
 
     let end: End = subscriber.pipe.skip_to().await;
-    assert_eq!(end.code, ErrorCode::UNSUPPORTED_VERSION);
+    assert_eq!(end.code, ErrorCode::INVALID_ARGUMENT);
     assert!(end.detail.as_str().contains("upgrade it to version 0.10"));
 }
 

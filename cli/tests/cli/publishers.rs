@@ -41,7 +41,7 @@ fn revocation_of_an_unknown_name_warns() {
     home.json(&["cert", "token", "--name", "gw2"]);
 
     for (name, warns) in [("client/gw-2", true), ("client/gw2", false)] {
-        let revoked = home.run(&["cert", "revoke", name, "--yes"]);
+        let revoked = home.run(&["cert", "revoke", name]);
         assert_eq!(revoked.code, 0, "{revoked:?}");
         assert_eq!(
             revoked.stderr.contains("has the name"),

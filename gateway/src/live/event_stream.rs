@@ -76,12 +76,13 @@ pub(crate) async fn events(
     };
     let (sender, receiver) = mpsc::channel(1);
     let time = app.cluster_time();
-    let mut first = time_comment(time);
+    let mut first = String::new();
     if from_end {
         // Without data this is no event, but a reader that loses the connection before the first
         // event resumes here.
-        first += &format!("id: {}\n\n", writer.id(follower.next()));
+        first = format!("id: {}\n\n", writer.id(follower.next()));
     }
+    first += &time_comment(time);
     // The channel is empty, so sending cannot fail.
     let _ = sender.try_send(Bytes::from(first));
     let last = sender.clone();

@@ -138,6 +138,14 @@ impl AlterTopic {
             return Err(Error::invalid(message));
         }
 
+        if self
+            .changes
+            .iter()
+            .any(|(name, _)| name == "store_publisher")
+        {
+            self.admin.handle.core.check_stores_publishers().await?;
+        }
+
         let request = AlterTopicBody {
             name: valid(&self.name)?.to_text(),
             changes: Bounded::clipped(changes),

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use quinn::VarInt;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Blob, Body, BrokerId, ErrorCode, FEATURE_CERTIFICATES, ForCaller, HelloAck, Kind, Limits, Op,
-    Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, Text,
+    Blob, Body, BrokerId, ErrorCode, FEATURE_CERTIFICATES, FEATURE_PUBLISHERS, ForCaller, HelloAck,
+    Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, Text,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -58,6 +58,8 @@ pub(crate) struct Link {
     clock: Clock,
     /// Whether the broker renews certificates.
     pub(crate) renews_certificates: bool,
+    /// Whether the broker has the topic setting `store_publisher`.
+    pub(crate) stores_publishers: bool,
     executor: ClientRuntime,
     pub(super) congested: CongestedTime,
     limits: Limits,
@@ -190,6 +192,7 @@ impl Link {
             expiring: CancellationToken::new(),
             clock: executor.start_clock(None),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
+            stores_publishers: ack.features & FEATURE_PUBLISHERS != 0,
             executor,
             congested,
             limits: established(ack),

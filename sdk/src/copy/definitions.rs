@@ -193,6 +193,10 @@ impl Copies {
     /// [`Admin::create_topic`].
     pub async fn create(&self, name: &str, source: &TopicDefinition) -> Result<CreatedTopic> {
         let request = creation(name, source, false)?;
+        if source.settings.store_publisher {
+            self.handle.core.check_stores_publishers().await?;
+        }
+
         let maybe_done = format!("the copy `{name}` may have been created");
         let created = self.change(rpc::CREATE_COPY, &request, maybe_done).await;
         let created = created.map_err(|error| error.in_topic(name))?;

@@ -630,7 +630,8 @@ impl FakeStream {
             keepalive_ms: 10_000,
             topology_epoch: 1,
             brokers: state.brokers(),
-            now: HybridTime::ZERO,
+            // After the times of its records.
+            now: HybridTime::from_parts(10_000_000, 0),
         }
     }
 

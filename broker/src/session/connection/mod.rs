@@ -177,7 +177,8 @@ impl Session {
             "the records of {source} name their publishers (store_publisher), which this client \
              cannot read: upgrade it to version 0.10"
         );
-        Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, detail))
+        // After `UNSUPPORTED_VERSION`, that client would try again and again in silence.
+        Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail))
     }
 
     /// What identifies the process of a group member with this name on this connection.

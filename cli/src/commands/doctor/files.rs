@@ -153,7 +153,8 @@ fn validity(name: &str, path: &Path, report: &CertificateReport) -> Check {
     }
     if report.not_before > now {
         let from = quorate_json::seconds(report.not_before);
-        return Check::fail(name, format!("{shown} is not valid before {from}"))
+        // Clients do not judge that by their own clock, and a later check prints its offset.
+        return Check::warn(name, format!("{shown} is not valid before {from}"))
             .with_help("compare this machine's clock with those of the brokers");
     }
     let detail = format!("{shown}, valid until {until}");

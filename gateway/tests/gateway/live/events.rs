@@ -104,6 +104,7 @@ impl Reader {
                     ("id", id) => event.id = id.to_owned(),
                     ("data", data) => event.data = serde_json::from_str(data).unwrap(),
                     ("retry", time) => self.retry = Some(time.parse().unwrap()),
+                    ("", millis) => assert!(millis.parse::<u64>().is_ok() || millis == "ping"),
                     (other, _) => panic!("{other}"),
                 }
             }
