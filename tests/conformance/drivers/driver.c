@@ -229,7 +229,7 @@ static void *flush_in_thread(void *producer) {
 static void flush(quorate_client_t *client, const char *topic) {
   quorate_config_t *config = quorate_config_new();
   quorate_producer_t *producer;
-  check(quorate_config_set(config, "producer.linger_us", "600000000"));
+  check(quorate_config_set(config, "producer.linger_us", "3600000000"));
   check(quorate_config_set(config, "producer.delivery_timeout_ms", "50"));
   check(quorate_producer_open(client, topic, config, &producer));
   quorate_config_free(config);

@@ -19,7 +19,7 @@ import quorate.blocking
 Record = TypeVar("Record", bound=quorate.GroupRecord)
 
 # A message of such a producer expires before it is sent.
-EXPIRING = {"linger_us": 600_000_000, "delivery_timeout_ms": 50}
+EXPIRING = {"linger_us": 3_600_000_000, "delivery_timeout_ms": 50}
 FLUSHES = 4
 
 notices: list[str] = []

@@ -113,7 +113,7 @@ async fn publish_atomic(
 }
 
 async fn flush(client: &Client, topic: &str) -> Result<String> {
-    let producer = client.producer(topic).linger(Duration::from_secs(600));
+    let producer = client.producer(topic).linger(Duration::from_secs(3_600));
     let producer = producer.delivery_timeout(Duration::from_millis(50)).await?;
     let producer = Arc::new(producer);
     let mut tasks = Vec::new();

@@ -1,5 +1,8 @@
 /* Preloaded into a client: shifts its wall clock by WRONG_CLOCK_S seconds. It makes the system call
- * itself, because a lookup of the C library's function would deadlock with AddressSanitizer. */
+ * itself, because a lookup of the C library's function would deadlock with AddressSanitizer.
+ *
+ * The client reads its coarse clock without the C library, so that one stays right. A producer then
+ * ends its batches as after a jump of the clock, unless it lingers for longer than the shift. */
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>

@@ -37,6 +37,8 @@ class Cluster:
         self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
         for limit in ("CONNECT", "REQUEST"):
             self.environment[f"QUORATE_CLIENT__{limit}_TIMEOUT_MS"] = str(int(DEADLINE_S * 1000))
+        # Without the variables of `with_variables`: a CA needs the right time.
+        self._operator = self.environment
         command = [quorate, "dev", "--json", "--base-port", 0, "--respawn", respawn]
         command += ["--nodes", brokers]
         # As in production, publishing creates no topic.
@@ -72,7 +74,7 @@ class Cluster:
         """Runs a command of `quorate` with this cluster."""
         command = [str(self._quorate), *arguments]
         return subprocess.run(
-            command, env=self.environment, input=lines, capture_output=True, text=True, check=False
+            command, env=self._operator, input=lines, capture_output=True, text=True, check=False
         )
 
     def crash(self, broker_id: int) -> None:
