@@ -397,6 +397,10 @@ typedef struct quorate_record_t {
   uint32_t flags;
   /** Always 0. */
   uint32_t reserved;
+} quorate_record_t;
+
+/** Who has produced a record, and when. See `quorate_batch_origin_at`. */
+typedef struct quorate_origin_t {
   /** The `timestamp_us` of the message, or the producer's clock when it was sent. */
   int64_t producer_timestamp_us;
   /**
@@ -404,7 +408,7 @@ typedef struct quorate_record_t {
    * verified it. NULL unless the topic had the setting "store_publisher" then.
    */
   const char *publisher;
-} quorate_record_t;
+} quorate_origin_t;
 
 /** A partition that is assigned to a member of a consumer group, or taken from it. */
 typedef struct quorate_notice_t {
@@ -1781,6 +1785,14 @@ quorate_status_t quorate_position_advance(const char *position,
  * Does not block. Use a batch from one thread at a time.
  */
 const struct quorate_record_t *quorate_batch_at(const struct quorate_batch_t *batch, size_t index);
+
+/**
+ * Returns the producer's timestamp and the publisher of the record at `index`, or NULL if there is
+ * no such record. The result is valid as long as that of `quorate_batch_at`.
+ * Does not block. Use a batch from one thread at a time.
+ */
+const struct quorate_origin_t *quorate_batch_origin_at(const struct quorate_batch_t *batch,
+                                                       size_t index);
 
 /**
  * A faster way to take a group's records one at a time: once all records of a batch of

@@ -505,11 +505,12 @@ class record {
   std::uint32_t partition() const { return raw_->partition; }
   // The timestamp of the message, or the producer's clock when it was sent, in microseconds since
   // the Unix epoch.
-  std::int64_t producer_timestamp_us() const { return raw_->producer_timestamp_us; }
+  std::int64_t producer_timestamp_us() const { return origin().producer_timestamp_us; }
   // The verified principal that has published it, if the topic has the setting "store_publisher".
   std::optional<std::string_view> publisher() const {
-    if (raw_->publisher == nullptr) return std::nullopt;
-    return raw_->publisher;
+    const char *name = origin().publisher;
+    if (name == nullptr) return std::nullopt;
+    return name;
   }
   // How many times a consumer group has delivered the record, this time included.
   std::uint32_t attempt() const { return raw_->attempt; }
@@ -545,6 +546,12 @@ class record {
 
  private:
   friend class batch;
+
+  const quorate_origin_t &origin() const {
+    const quorate_origin_t *found = quorate_batch_origin_at(batch_, index_);
+    if (found == nullptr) throw error(QUORATE_E_INVALID_ARGUMENT);
+    return *found;
+  }
 
   record(const std::shared_ptr<detail::batch_state> &state, std::size_t index)
       : record(state ? static_cast<const quorate_batch_t *>(state->handle.get()) : nullptr, index) {

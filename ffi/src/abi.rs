@@ -287,6 +287,12 @@ pub struct quorate_record_t {
     pub flags: u32,
     /// Always 0.
     pub reserved: u32,
+}
+
+/// Who has produced a record, and when. See `quorate_batch_origin_at`.
+#[repr(C)]
+#[derive(Debug, Clone, Copy)]
+pub struct quorate_origin_t {
     /// The `timestamp_us` of the message, or the producer's clock when it was sent.
     pub producer_timestamp_us: i64,
     /// The principal that has published the record, such as "client/press-7", as the leader has

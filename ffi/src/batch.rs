@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use quorate::{Position, Record, TopicId};
 
 use crate::abi::{
-    QUORATE_RECORD_LATE, quorate_batch_t, quorate_header_t, quorate_record_t, quorate_status_t,
+    QUORATE_RECORD_LATE, quorate_batch_t, quorate_header_t, quorate_origin_t, quorate_record_t,
+    quorate_status_t,
 };
 use crate::boundary::guard;
 use crate::failure::Failure;
@@ -41,6 +42,8 @@ struct BatchContents {
     /// The index of the first record. Those before it were replaced.
     first: usize,
     views: Vec<quorate_record_t>,
+    /// The Python package relies on their address staying the same when the batch advances.
+    origins: Vec<quorate_origin_t>,
     records: Vec<Record>,
     /// The id of the topic and the attempt of each record; empty if they are not from a group.
     deliveries: Vec<(TopicId, u32)>,
@@ -78,6 +81,11 @@ impl BatchContents {
             let id = record.id.and_then(|_| id.next());
             view(record, id, own, texts)
         }));
+        self.origins
+            .extend(records.iter().map(|record| quorate_origin_t {
+                producer_timestamp_us: micros(record.producer_timestamp),
+                publisher: texts.publisher_of(record),
+            }));
         for (view, (_, attempt)) in self.views.iter_mut().zip(&self.deliveries) {
             view.attempt = *attempt;
         }
@@ -87,6 +95,7 @@ impl BatchContents {
     fn replace(&mut self, pending_records: &PendingRecords) {
         self.first += self.views.len();
         self.views.clear();
+        self.origins.clear();
         self.records.clear();
         self.deliveries.clear();
         self.ids.clear();
@@ -194,7 +203,8 @@ fn view(
 ) -> quorate_record_t {
     let (payload, payload_len) = part(record.value.as_deref());
     let (key, key_len) = part(record.key.as_deref());
-    let [topic, broker, publisher] = texts.names_of(record);
+    let topic = texts.name(Name::Topic, &record.topic);
+    let broker = texts.name(Name::Broker, &record.broker);
     quorate_record_t {
         topic,
         broker,
@@ -216,8 +226,6 @@ fn view(
         attempt: 1,
         flags: if record.late { QUORATE_RECORD_LATE } else { 0 },
         reserved: 0,
-        producer_timestamp_us: micros(record.producer_timestamp),
-        publisher,
     }
 }
 
@@ -230,6 +238,13 @@ pub(crate) fn micros(time: SystemTime) -> i64 {
 /// The pointer is NULL if there is no value, but not if the value is empty.
 fn part(bytes: Option<&[u8]>) -> (*const c_void, usize) {
     bytes.map_or((null(), 0), |bytes| (bytes.as_ptr().cast(), bytes.len()))
+}
+
+#[derive(Clone, Copy)]
+enum Name {
+    Topic,
+    Broker,
+    Publisher,
 }
 
 /// NUL-terminated copies of strings. Moving a `CString` does not move its text.
@@ -254,23 +269,28 @@ impl CStringStore {
         kept.or_insert_with(|| c_string(header_name)).as_ptr()
     }
 
-    /// The topic, the broker, and the publisher or NULL.
-    fn names_of(&mut self, record: &Record) -> [*const c_char; 3] {
-        let mut find = |last: &mut Option<(Arc<str>, *const c_char)>, name: &Arc<str>| match last {
-            Some((known, pointer)) if Arc::ptr_eq(known, name) => *pointer,
-            _ => {
-                let kept = self.names.entry(Arc::clone(name));
-                let pointer = kept.or_insert_with(|| c_string(name)).as_ptr();
-                *last = Some((Arc::clone(name), pointer));
-                pointer
-            }
-        };
+    fn name(&mut self, kind: Name, name: &Arc<str>) -> *const c_char {
         let [topic, broker, publisher] = &mut self.last;
-        [
-            find(topic, &record.topic),
-            find(broker, &record.broker),
-            (record.publisher.as_ref()).map_or(null(), |name| find(publisher, name)),
-        ]
+        let last = match kind {
+            Name::Topic => topic,
+            Name::Broker => broker,
+            Name::Publisher => publisher,
+        };
+        if let Some((known, pointer)) = last
+            && Arc::ptr_eq(known, name)
+        {
+            return *pointer;
+        }
+
+        let kept = self.names.entry(Arc::clone(name));
+        let pointer = kept.or_insert_with(|| c_string(name)).as_ptr();
+        *last = Some((Arc::clone(name), pointer));
+        pointer
+    }
+
+    fn publisher_of(&mut self, record: &Record) -> *const c_char {
+        let publisher = record.publisher.as_ref();
+        publisher.map_or(null(), |name| self.name(Name::Publisher, name))
     }
 }
 
@@ -450,6 +470,23 @@ pub extern "C" fn quorate_batch_at(
         let contents = batch.contents.lock();
         let view = contents.at(&contents.views, index)?;
         Ok(&raw const *view)
+    });
+    found.unwrap_or(null())
+}
+
+/// Returns the producer's timestamp and the publisher of the record at `index`, or NULL if there is
+/// no such record. The result is valid as long as that of `quorate_batch_at`.
+/// Does not block. Use a batch from one thread at a time.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_batch_origin_at(
+    batch: *const quorate_batch_t,
+    index: usize,
+) -> *const quorate_origin_t {
+    let found = guard(|| {
+        let batch = BATCHES.get(batch)?;
+        let contents = batch.contents.lock();
+        let origin = contents.at(&contents.origins, index)?;
+        Ok(&raw const *origin)
     });
     found.unwrap_or(null())
 }

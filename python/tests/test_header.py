@@ -73,7 +73,8 @@ def test_c_compiler_agrees_with_the_declarations() -> None:
     ("layout", "structure", "fields"),
     [
         (_abi.DELIVERY_FORMAT, _abi.Delivery, 9),
-        (_abi.RECORD_FORMAT, _abi.Record, 18),
+        (_abi.RECORD_FORMAT, _abi.Record, 16),
+        (_abi.ORIGIN_FORMAT, _abi.Origin, 2),
         (_abi.HEADER_FORMAT, _abi.Header, 3),
     ],
 )

@@ -281,9 +281,20 @@ def test_record_has_its_publisher_and_the_time_of_its_producer(
     client: quorate.blocking.Client, topic: str
 ) -> None:
     client.admin.create_topic(topic, store_publisher=True)
-    measured = datetime(2020, 1, 1, tzinfo=timezone.utc)
-    client.publish(topic, "7", headers={"publisher": "client/lathe"}, timestamp=measured)
+    times = [datetime(2020, 1, day, tzinfo=timezone.utc) for day in range(1, 29)]
+    for time in times:
+        client.publish(topic, "7", headers={"publisher": "client/lathe"}, timestamp=time)
 
-    with client.group(topic, [topic]) as group, next(iter(group)) as job:
-        for record in (job, *client.read(topic).records):
-            assert (record.publisher, record.producer_timestamp) == ("admin/admin", measured)
+    jobs: list[quorate.Record] = []
+    with client.group(topic, [topic]) as group:
+
+        def handle(job: quorate.Record) -> None:
+            jobs.append(job)
+            if len(jobs) == len(times):
+                group.stop()
+
+        group.run(handle)
+
+    for records in (jobs, client.read(topic).records):
+        assert [record.producer_timestamp for record in records] == times
+        assert {record.publisher for record in records} == {"admin/admin"}

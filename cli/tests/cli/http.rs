@@ -319,7 +319,10 @@ fn compatibility_variables_configure_the_gateway() {
     let mut first = curl(path, &follow).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     let mut lines = BufReader::new(first.stdout.take().unwrap());
-    lines.read_line(&mut line).unwrap();
+    while line.trim().is_empty() || line.starts_with(':') {
+        line.clear();
+        assert_ne!(lines.read_line(&mut line).unwrap(), 0);
+    }
     assert!(
         line.starts_with("id: ") && line.ends_with(",0:7\n"),
         "{line}"

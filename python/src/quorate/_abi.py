@@ -236,12 +236,22 @@ class Record(ctypes.Structure):
         ("attempt", c_uint32),
         ("flags", c_uint32),
         ("reserved", c_uint32),
+    ]
+
+
+RECORD_FORMAT = "=QQQQQQQQQQQQqIII4x"
+
+
+class Origin(ctypes.Structure):
+    """`quorate_origin_t`"""
+
+    _fields_ = [
         ("producer_timestamp_us", c_int64),
         ("publisher", c_char_p),
     ]
 
 
-RECORD_FORMAT = "=QQQQQQQQQQQQqIII4xqQ"
+ORIGIN_FORMAT = "=qQ"
 
 
 class Notice(ctypes.Structure):
@@ -278,6 +288,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_nack_at": (c_int32, [c_void_p, c_size_t, c_int64]),
     "quorate_batch_nack_because_at": (c_int32, [c_void_p, c_size_t, c_char_p, c_int64]),
     "quorate_batch_notice": (c_void_p, [c_void_p]),
+    "quorate_batch_origin_at": (c_void_p, [c_void_p, c_size_t]),
     "quorate_batch_reject_at": (c_int32, [c_void_p, c_size_t, c_char_p]),
     "quorate_batch_release": (c_int32, [c_void_p]),
     "quorate_batch_requeue_at": (c_int32, [c_void_p, c_size_t]),

@@ -90,6 +90,7 @@ class PendingBatch:
     __slots__ = (
         "__weakref__",
         "_last",
+        "_origin",
         "_pointer",
         "_texts",
         "answerer",
@@ -108,6 +109,8 @@ class PendingBatch:
         # The caller that has begun the latest answer.
         self.answerer: Caller | None = None
         self._last = len(self.unanswered) - 1
+        # Each record that the batch advances to has its origin at this address too.
+        self._origin: int = quick.quorate_batch_origin_at(handle, 0)
         self._texts = Texts()
         self._pointer = ctypes.c_void_p(handle)
 
@@ -125,7 +128,7 @@ class PendingBatch:
             return None
         self._last = index = self._last + 1
         self.unanswered.add(index)
-        record = decode_one(address, self._texts, kind)
+        record = decode_one(address, self._origin, self._texts, kind)
         record._batch = self
         record._index = index
         return record

@@ -25,9 +25,11 @@ R = TypeVar("R", bound="Record")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _RECORD = struct.Struct(_abi.RECORD_FORMAT)
+_ORIGIN = struct.Struct(_abi.ORIGIN_FORMAT)
 _HEADER = struct.Struct(_abi.HEADER_FORMAT)
 # Looked up once, and not for each record.
 _unpack_record, _new_tuple = _RECORD.unpack_from, tuple.__new__
+_unpack_origin = _ORIGIN.unpack_from
 _unpack_headers, _HEADER_SIZE = _HEADER.iter_unpack, _HEADER.size
 _MEMORY = memoryview(cast(bytes, memory))
 
@@ -193,8 +195,11 @@ def decode(batch: int, texts: Texts) -> list[Record]:
     count = quick.quorate_batch_len(batch)
     if count == 0:
         return []
-    # The records are one array.
+    # The records are one array, and so are their origins.
     first = quick.quorate_batch_at(batch, 0)
+    first_origin = quick.quorate_batch_origin_at(batch, 0)
+    records = _RECORD.iter_unpack(memory[first : first + count * _RECORD.size])
+    origins = _ORIGIN.iter_unpack(memory[first_origin : first_origin + count * _ORIGIN.size])
     new, late = tuple.__new__, _abi.RECORD_LATE
     return [
         new(
@@ -234,13 +239,11 @@ def decode(batch: int, texts: Texts) -> list[Record]:
             partition,
             attempt,
             flags,
-            producer_timestamp_us,
-            publisher,
-        ) in _RECORD.iter_unpack(memory[first : first + count * _RECORD.size])
+        ), (producer_timestamp_us, publisher) in zip(records, origins)
     ]
 
 
-def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
+def decode_one(address: int, origin: int, texts: Texts, kind: type[R]) -> R:
     """Copies one record. `decode` does not call this, because a call for each record is slower."""
     (
         topic,
@@ -259,9 +262,8 @@ def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
         partition,
         attempt,
         flags,
-        producer_timestamp_us,
-        publisher,
     ) = _unpack_record(_MEMORY, address)
+    producer_timestamp_us, publisher = _unpack_origin(_MEMORY, origin)
     return _new_tuple(
         kind,
         (
@@ -280,6 +282,6 @@ def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
             attempt,
             flags & _abi.RECORD_LATE != 0,
             producer_timestamp_us,
-            Texts()[publisher] if publisher else None,
+            texts[publisher] if publisher else None,
         ),
     )

@@ -49,6 +49,7 @@ use quorate_protocol::{ErrorCode, Offset, Outcome, PartitionId, TopicInfo};
 use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
 use crate::consumer::merged::{FollowedTopic, MergedPartitions};
+use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::issued_positions::IssuedPosition;
 use crate::position::{End, Start};
@@ -345,7 +346,7 @@ impl Subscription {
             return Err(Error::closed("subscription"));
         }
 
-        start.check(self.merged.core.cluster_clock.micros())?;
+        Core::check_start_at(start, self.merged.core.cluster_clock.micros())?;
         let earlier = self.restart_at(start);
         match self.wait_until_accepted().await {
             Err(late) if late.code() == ErrorCode::TIMEOUT => {

@@ -173,9 +173,25 @@ impl Core {
     /// known, if the start depends on it.
     pub(crate) async fn check_start(&self, start: Start) -> Result<()> {
         match start {
-            Start::Time(_) | Start::Ago(_) => start.check(self.cluster_micros().await?),
+            Start::Time(_) | Start::Ago(_) => {
+                Self::check_start_at(start, self.cluster_micros().await?)
+            }
             _ => Ok(()),
         }
+    }
+
+    /// As [`Self::check_start`], without waiting for the cluster's time.
+    pub(crate) fn check_start_at(start: Start, now_us: u64) -> Result<()> {
+        let Some(ahead) = start.too_far_ahead(now_us) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the start is {} s ahead of the cluster's clock, and no record is from the future",
+            ahead.as_secs()
+        );
+        Err(Error::invalid(message).with_help(
+            "check the time and its zone, write a time ago such as -1h, or start when the time has come",
+        ))
     }
 
     /// How the expired records of a topic are handled.

@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 use quorate_protocol::internal::{micros, micros_of};
 use quorate_protocol::{EndPosition, HybridTime, Offset, Start as WireStart, StartPosition, Until};
 
-use crate::error::Error;
 use crate::text::parse::MILLISECOND;
 use crate::text::{parse, rfc3339};
 
@@ -55,23 +54,13 @@ pub enum End {
 }
 
 impl Start {
-    /// Refuses a time in the future, at which brokers would begin with the next record.
-    pub(crate) fn check(self, now_us: u64) -> crate::Result<()> {
+    /// How far it is in the future, if that is too far. Brokers would begin with the next record.
+    pub(crate) fn too_far_ahead(self, now_us: u64) -> Option<Duration> {
         let Self::Time(time) = self else {
-            return Ok(());
+            return None;
         };
         let ahead = Duration::from_micros(micros_of(time).saturating_sub(now_us));
-        if ahead <= AHEAD_MAX {
-            return Ok(());
-        }
-
-        let message = format!(
-            "the start is {} s ahead of the cluster's clock, and no record is from the future",
-            ahead.as_secs()
-        );
-        Err(Error::invalid(message).with_help(
-            "check the time and its zone, write a time ago such as -1h, or start when the time has come",
-        ))
+        (ahead > AHEAD_MAX).then_some(ahead)
     }
 
     /// The start as it is at this Unix time in microseconds, which does not move with the clock.

@@ -97,6 +97,7 @@ static void publisher_and_durations(quorate_client_t *client) {
   quorate_consumer_t *consumer;
   quorate_batch_t *batch;
   const quorate_record_t *record;
+  const quorate_origin_t *origin;
   OK(quorate_config_set(config, "topic.store_publisher", "true"));
   OK(quorate_topic_create(client, "readings", config, WAIT));
   quorate_config_free(config);
@@ -112,8 +113,10 @@ static void publisher_and_durations(quorate_client_t *client) {
   consumer = subscribed(client, "readings", "subscribe.from", "earliest");
   OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
   record = quorate_batch_at(batch, 0);
-  CHECK(record->publisher != NULL && strncmp(record->publisher, "admin/", 6) == 0);
-  CHECK(record->producer_timestamp_us == 1700000000000000);
+  origin = quorate_batch_origin_at(batch, 0);
+  CHECK(origin->publisher != NULL && strncmp(origin->publisher, "admin/", 6) == 0);
+  CHECK(origin->producer_timestamp_us == 1700000000000000);
+  CHECK(quorate_batch_origin_at(batch, 1) == NULL);
   CHECK(strcmp(record->headers[1].name, "quorate-expires") == 0);
   CHECK(record->headers[1].value_len == 16);
   quorate_batch_free(batch);

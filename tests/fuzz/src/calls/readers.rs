@@ -5,7 +5,8 @@ use std::ptr::null_mut;
 
 use library::abi::{quorate_batch_t, quorate_header_t, quorate_record_t};
 use library::batch::{
-    quorate_batch_at, quorate_batch_free, quorate_batch_len, quorate_position_advance,
+    quorate_batch_at, quorate_batch_free, quorate_batch_len, quorate_batch_origin_at,
+    quorate_position_advance,
 };
 use library::consumer::{
     quorate_consumer_close, quorate_consumer_event_fd, quorate_consumer_expiry,
@@ -282,7 +283,9 @@ fn batch_len(given: &mut Given<'_>) {
 fn batch_at(given: &mut Given<'_>) {
     let batch = choose(given, HandleKind::Batch);
     // Another thread may free the batch, so the record must not be read.
-    quorate_batch_at(batch, given.one_of(&[0, 1, usize::MAX]));
+    let index = given.one_of(&[0, 1, usize::MAX]);
+    quorate_batch_at(batch, index);
+    quorate_batch_origin_at(batch, index);
 }
 
 fn batch_free(given: &mut Given<'_>) {
