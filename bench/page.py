@@ -18,6 +18,7 @@ from rows import (
     Result,
     Row,
     Table,
+    setup_of,
 )
 
 ROOT = Path(__file__).parent.parent
@@ -255,7 +256,9 @@ def replace(path: Path, part: str, text: str) -> None:
 
 
 def write(results: Results) -> None:
-    replace(PAGE, "setup", setup(results))
+    for part in {setup_of(row.name) for table in TABLES for row in table.rows}:
+        covered = {name: result for name, result in results.items() if setup_of(name) == part}
+        replace(PAGE, part, setup(covered) if covered else "")
     for table in TABLES:
         replace(PAGE, table.name, table_text(table, results))
     PLOT.write_text(plot(results))

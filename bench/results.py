@@ -13,7 +13,8 @@ QUORATE, so that no client of any broker has the advantage of a trained build.
 A ROW is the name of a row or a table in bench/rows.py. The default is all rows. Each result is
 saved in bench/results.json as soon as it is measured. A run of all rows keeps no earlier result.
 If rows are named, the others keep theirs only if they are from the same programs and the same
-machine. With `--minutes`, the rows that have not finished within that time are left out.
+machine, or if the page states their setup separately. With `--minutes`, the rows that have not
+finished within that time are left out.
 
 A row has five pairs of runs, or as many as `--pairs` says, after one that is discarded. With
 `--trial` it has one, any profile is accepted, and nothing is saved.
@@ -39,7 +40,19 @@ from pathlib import Path
 import page
 from isolated import set_mtu, use_veth
 from long_link import LongLink, connected
-from rows import CPU, RATE, RIVALS, TABLES, UNCOMPRESSED, Metric, Other, Result, Row, Table
+from rows import (
+    CPU,
+    RATE,
+    RIVALS,
+    TABLES,
+    UNCOMPRESSED,
+    Metric,
+    Other,
+    Result,
+    Row,
+    Table,
+    setup_of,
+)
 from runner import CommandError, Json, Runner, temporary_runner
 
 RECORDED = Path(__file__).with_suffix(".json")
@@ -328,7 +341,11 @@ def main() -> None:
                 print(f"{row.name} FAILED after {seconds:.0f} s: {error}", flush=True)
                 continue
 
-            results = {name: one for name, one in results.items() if have_same_origin(one, result)}
+            results = {
+                name: one
+                for name, one in results.items()
+                if setup_of(name) != setup_of(row.name) or have_same_origin(one, result)
+            }
             results[row.name] = result
             if not arguments.trial:
                 save(results)

@@ -82,13 +82,16 @@ class Row:
 @dataclass(frozen=True)
 class Table:
     """Rows, and the options that they have unless their arguments say otherwise. `mtu` holds for
-    all brokers and clients. With `veth` the clients are in a network namespace of their own."""
+    all brokers and clients. With `veth` the clients are in a network namespace of their own. A
+    table that `has_own_setup` states its build and its machine, and is no part of the plot or the
+    README, so it can be measured alone."""
 
     name: str
     usual: str
     rows: list[Row]
     mtu: int = ETHERNET
     veth: bool = False
+    has_own_setup: bool = False
 
     def command(self, arguments: str) -> str:
         words = self.usual.split()
@@ -134,7 +137,6 @@ PUBLISH_1K = "pub --size 1KiB"
 BACKLOG, BACKLOG_1K = f"{READ} --messages 2000000", f"{READ} --messages 250000 --size 1KiB"
 STEADY = "e2e --rate 3000 --size 1KiB"
 SINGLE, SINGLE_RIVALS = "pub --in-flight 1", f"rabbitmq,{STREAM},nats,nats:fsync"
-MANY = "e2e --producers 200 --consumers 2 --rate 5000 --partitions 24 --keys 10000"
 BROKERS = Table(
     "brokers",
     USUAL,
@@ -157,11 +159,28 @@ BROKERS = Table(
         Row("latency-p99", "Ack at 3,000/s, p99", STEADY, ACK_P99, "nats"),
         Row("one-in-flight", "Ack of one in flight, median", SINGLE, ACK, SINGLE_RIVALS),
         Row("one-in-flight-p99", "Ack of one in flight, p99", SINGLE, ACK_P99, SINGLE_RIVALS),
-        Row("many", "200 publishers at 5,000/s, median", MANY, ACK, "nats"),
-        Row("many-p99", "200 publishers at 5,000/s, p99", MANY, ACK_P99, "nats"),
-        Row("many-cpu", "200 publishers at 5,000/s, CPU time", MANY, CPU, "nats"),
         Row("failover", "Pause after the leader is killed", "failover", ACK_GAP),
     ],
+)
+# A publisher opens a stream, and perhaps a connection, with its first message for a partition.
+FLEET_PHASES = {
+    "fleet-start": ("First seconds", "e2e"),
+    "fleet": ("After a warm-up", "e2e --warmup 6s"),
+}
+FLEET_METRICS = {
+    "": ("median ack", ACK),
+    "-p99": ("p99", ACK_P99),
+    "-cpu": ("brokers' CPU time", CPU),
+}
+FLEET = Table(
+    "many-publishers",
+    f"--producers 200 --consumers 2 --rate 5000 --partitions 24 --keys 10000 {USUAL}",
+    [
+        Row(name + suffix, f"{phase}, {title}", arguments, metric, "nats,nats:fsync")
+        for name, (phase, arguments) in FLEET_PHASES.items()
+        for suffix, (title, metric) in FLEET_METRICS.items()
+    ],
+    has_own_setup=True,
 )
 JUMBO_FRAMES = Table(
     "jumbo-frames",
@@ -220,4 +239,10 @@ SHAPES = Table(
         Row("python-run", "`run` in python/bench.py", "--count 100000", python="run"),
     ],
 )
-TABLES = [BROKERS, JUMBO_FRAMES, LONG_LINKS, JSON, SHAPES]
+TABLES = [BROKERS, FLEET, JUMBO_FRAMES, LONG_LINKS, JSON, SHAPES]
+
+
+def setup_of(row_name: str) -> str:
+    """The part of the page that states the build and the machine of a row."""
+    [table] = [table for table in TABLES if any(row.name == row_name for row in table.rows)]
+    return f"setup of {table.name}" if table.has_own_setup else "setup"
