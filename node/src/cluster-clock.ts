@@ -1,5 +1,6 @@
 // The cluster's time, by which a record that has expired in the buffers of the client is left out.
 
+import { steadyMs } from './platform.js';
 import type { WireRecord } from './records.js';
 
 /** Quartz clocks differ by less than 200 millionths. */
@@ -28,5 +29,5 @@ export class ClusterClock {
 }
 
 function elapsedMs(): number {
-  return performance.now() * SLOWEST_RATE;
+  return steadyMs() * SLOWEST_RATE;
 }

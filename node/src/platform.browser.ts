@@ -60,7 +60,8 @@ export function setRealTimeout(callback: () => void, ms: number): () => void {
   return () => clearTimeout(timer);
 }
 
-// A page has no context of a caller, no limit of listeners, and no exit that it could report.
+// A page has no uptime, no context of a caller, no limit of listeners, and no exit to report.
+export const steadyMs = (): number => performance.now();
 export const captureCaller = (): (<T>(work: () => T) => T) => (work) => work();
 export const allowListeners: (signal: AbortSignal) => void = () => undefined;
 export const onExit: (callback: () => void) => undefined = () => undefined;

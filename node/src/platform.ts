@@ -4,6 +4,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
+import { uptime } from 'node:os';
 import * as timers from 'node:timers';
 import { types } from 'node:util';
 
@@ -45,6 +46,28 @@ export const outsideCaller = captureCaller();
 export function setRealTimeout(callback: () => void, ms: number): () => void {
   const timer = timers.setTimeout(callback, ms);
   return () => timers.clearTimeout(timer);
+}
+
+/** Some systems give the uptime in whole seconds. */
+const UPTIME_STEP_MS = 1_000;
+let firstUptimeAheadMs: number | undefined;
+let seenWallAheadMs = -Infinity;
+let suspendedMs = 0;
+
+/**
+ * A monotonic time that includes suspends, which `performance.now` leaves out. The uptime is slow
+ * to read, so it is asked only after a jump of the wall clock.
+ */
+export function steadyMs(): number {
+  const now = performance.now();
+  const wallAheadMs = Date.now() - now;
+  if (Math.abs(wallAheadMs - seenWallAheadMs) > UPTIME_STEP_MS) {
+    seenWallAheadMs = wallAheadMs;
+    const uptimeAheadMs = uptime() * 1000 - now;
+    firstUptimeAheadMs ??= uptimeAheadMs;
+    suspendedMs = Math.max(suspendedMs, uptimeAheadMs - firstUptimeAheadMs - UPTIME_STEP_MS);
+  }
+  return now + suspendedMs;
 }
 
 export const allowListeners = (signal: AbortSignal): void => setMaxListeners(0, signal);

@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
+import { syncBuiltinESMExports } from 'node:module';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
+import os from 'node:os';
 import { pipeline } from 'node:stream';
 import { test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -63,6 +65,27 @@ for (const [storage, expected] of [['file', ['first', 'last']], ['compacted', ['
       if (texts.includes('last')) stop.abort();
     }, { waitMs: TTL_MS + 500, signal: stop.signal });
     assert.deepEqual(texts, expected);
+  });
+}
+
+for (const [cause, uptimeAheadMs, expected] of [['setting of the clock', 0, 'brief'], ['suspend', OFF_MS, 'last']] as const) {
+  test(`after a ${cause}, the next buffered record is the ${expected} one`, async (t) => {
+    const topic = `buffered-${expected}`;
+    await createTopic(topic);
+    await client.publish(topic, [{ value: 'first' }, { value: 'brief', ttlMs: OFF_MS / 2 }, { value: 'last' }]);
+    const [trueNow, trueUptime] = [Date.now, os.uptime];
+    t.after(syncBuiltinESMExports);
+
+    for await (const record of client.subscribe(topic, { from: 'earliest' })) {
+      if (record.text() !== 'first') {
+        t.mock.restoreAll();
+        assert.equal(record.text(), expected);
+        break;
+      }
+      t.mock.method(Date, 'now', () => trueNow() + OFF_MS);
+      t.mock.method(os, 'uptime', () => trueUptime() + uptimeAheadMs / 1000);
+      syncBuiltinESMExports();
+    }
   });
 }
 

@@ -1,5 +1,6 @@
 //! Clients on machines with a wrong clock.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::{Client, End, Environment, ErrorKind, Message, Record, Start};
@@ -70,6 +71,52 @@ async fn durations_count_from_the_time_of_the_cluster() {
 }
 
 #[quorate_tests::test]
+async fn clock_that_is_set_while_a_spool_is_offline_shifts_no_time() {
+    static IS_SET: AtomicBool = AtomicBool::new(false);
+    let wall = || u64::from(IS_SET.load(Ordering::Relaxed)) * true_micros();
+    let site = Site::new();
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    client.admin().create_topic("jobs").await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("spool");
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let offline = site.builder(silent.local_addr().unwrap());
+    let offline = offline.environment(Environment {
+        wall: Some(wall),
+        ..Environment::default()
+    });
+
+    let spool = offline.spool(&path, "jobs").await.unwrap();
+    let message = Message::new("a").ttl(5 * MINUTE).delay(2 * MINUTE);
+    spool.send(message).await.unwrap();
+    spool.close().await.unwrap();
+    IS_SET.store(true, Ordering::Relaxed);
+    let spool = builder(&site, &broker, wall).spool(&path, "jobs");
+    spool.await.unwrap().drain(MINUTE).await.unwrap();
+
+    let records = stored(&client, "jobs", Start::Earliest).await;
+    assert_eq!(records.len(), 1);
+    assert_eq!(minutes_after_append(&records[0], "quorate-expires"), 5);
+    assert_eq!(minutes_after_append(&records[0], "quorate-deliver-at"), 2);
+}
+
+#[quorate_tests::test]
+async fn start_in_the_near_future_delivers_no_earlier_record() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    client.admin().create_topic("orders").await.unwrap();
+    let start = true_time() + Duration::from_millis(500);
+
+    let subscribing = client.subscribe("orders").from(Start::Time(start));
+    let mut subscription = subscribing.await.unwrap();
+    client.publish("orders", "a").await.unwrap();
+
+    assert!(subscription.next().await.unwrap().unwrap().timestamp >= start);
+}
+
+#[quorate_tests::test]
 async fn expiry_is_judged_by_the_clock_of_the_cluster() {
     let site = Site::new();
     let broker = site.start().await;
@@ -97,7 +144,7 @@ async fn start_in_the_future_of_the_cluster_is_refused() {
     let broker = site.start().await;
     let client = builder(&site, &broker, WRONG_CLOCKS[0]).await.unwrap();
     client.admin().create_topic("orders").await.unwrap();
-    let future = Start::Time(true_time() + 5 * MINUTE);
+    let future = Start::Time(true_time() + MINUTE / 2);
     let mut subscription = client.subscribe("orders").await.unwrap();
     let joining = client.group("billing").topics(["orders"]).from(future);
 

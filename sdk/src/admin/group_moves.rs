@@ -148,7 +148,7 @@ impl ResetGroup {
         let scope = admin
             .survey_of(group_name(&self.name)?, topic, true)
             .await?;
-        admin.handle.core.check_start(self.start).await?;
+        admin.handle.core.await_start(self.start).await?;
         let start = self.start.to_wire(admin.handle.core.cluster_clock.micros());
         let survey = admin.survey(&scope).await?;
         let links = self.brokers(&survey)?;

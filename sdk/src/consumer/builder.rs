@@ -218,7 +218,7 @@ impl Subscribe {
             self = self.resume_at(position);
         }
         let topic = self.find_topic().await?;
-        self.handle.core.check_start(self.options.from).await?;
+        self.handle.core.await_start(self.options.from).await?;
         match self.follow(&topic).await {
             // The client may remember a topic that was deleted, and there may be a new one of the
             // same name.

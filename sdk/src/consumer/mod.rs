@@ -49,7 +49,6 @@ use quorate_protocol::{ErrorCode, Offset, Outcome, PartitionId, TopicInfo};
 use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
 use crate::consumer::merged::{FollowedTopic, MergedPartitions};
-use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::issued_positions::IssuedPosition;
 use crate::position::{End, Start};
@@ -334,7 +333,8 @@ impl Subscription {
     /// Continues from another position in every partition, and waits until brokers have accepted
     /// it. Records that were received and not returned are dropped.
     ///
-    /// If this future is dropped, the subscription still continues from the new position.
+    /// If this future is dropped, the subscription still continues from the new position, unless
+    /// that is a time which has not come yet.
     ///
     /// # Errors
     /// A partition refused the new start: then all partitions continue where they were. Or one did
@@ -346,7 +346,7 @@ impl Subscription {
             return Err(Error::closed("subscription"));
         }
 
-        Core::check_start_at(start, self.merged.core.cluster_clock.micros())?;
+        self.merged.core.await_start(start).await?;
         let earlier = self.restart_at(start);
         match self.wait_until_accepted().await {
             Err(late) if late.code() == ErrorCode::TIMEOUT => {

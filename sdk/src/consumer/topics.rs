@@ -97,7 +97,7 @@ impl SubscribeTopics {
             let message = format!("a subscription has at most {PATTERNS_MAX} names of topics");
             return Err(Error::invalid(message));
         }
-        self.handle.core.check_start(self.options.from).await?;
+        self.handle.core.await_start(self.options.from).await?;
         for (option, is_set) in [
             ("partitions", !self.options.partitions.is_empty()),
             ("position", self.options.position.is_some()),

@@ -169,29 +169,31 @@ impl Core {
         Ok(self.cluster_clock.micros())
     }
 
-    /// Refuses the start of a reader or a group in the future. Afterwards the cluster's time is
-    /// known, if the start depends on it.
-    pub(crate) async fn check_start(&self, start: Start) -> Result<()> {
-        match start {
-            Start::Time(_) | Start::Ago(_) => {
-                Self::check_start_at(start, self.cluster_micros().await?)
-            }
-            _ => Ok(()),
-        }
-    }
+    /// Waits for the start of a reader or a group if it is in the near future, and refuses a later
+    /// one: brokers would begin with the next record. Afterwards the cluster's time is known, if the
+    /// start depends on it.
+    pub(crate) async fn await_start(&self, start: Start) -> Result<()> {
+        /// A program may take the present from its own clock, which is seldom exact.
+        const AHEAD_MAX: Duration = Duration::from_secs(5);
 
-    /// As [`Self::check_start`], without waiting for the cluster's time.
-    pub(crate) fn check_start_at(start: Start, now_us: u64) -> Result<()> {
-        let Some(ahead) = start.too_far_ahead(now_us) else {
+        if !matches!(start, Start::Time(_) | Start::Ago(_)) {
             return Ok(());
-        };
-        let message = format!(
-            "the start is {} s ahead of the cluster's clock, and no record is from the future",
-            ahead.as_secs()
-        );
-        Err(Error::invalid(message).with_help(
-            "check the time and its zone, write a time ago such as -1h, or start when the time has come",
-        ))
+        }
+        let ahead = start.ahead_of(self.cluster_micros().await?);
+        if ahead > AHEAD_MAX {
+            let message = format!(
+                "the start is {} s ahead of the cluster's clock, and no record is from the future",
+                ahead.as_secs()
+            );
+            return Err(Error::invalid(message).with_help(
+                "check the time and its zone, write a time ago such as -1h, or start when the time has come",
+            ));
+        }
+
+        if !ahead.is_zero() {
+            self.executor.sleep(ahead).await;
+        }
+        Ok(())
     }
 
     /// How the expired records of a topic are handled.

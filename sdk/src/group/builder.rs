@@ -247,7 +247,7 @@ impl JoinGroup {
         // A client that was opened lazily learns the brokers from its first connection.
         core.pool.any_in_time().await?;
         if let Some(from) = self.options.from {
-            core.check_start(from).await?;
+            core.await_start(from).await?;
         }
         let named = self.options.member.clone();
         let (member, epoch) = match &named {

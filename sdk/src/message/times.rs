@@ -6,7 +6,7 @@
 //! | value | meaning, in microseconds |
 //! |---|---|
 //! | `now+N` | N after the message is accepted |
-//! | `+T` | the Unix time T by the wall clock of this machine; in a spool that has not reached a broker |
+//! | `now+N@BOOT+U` | N after the machine had been up for U; in a spool that has not reached a broker |
 //! | `T` | the Unix time T by the cluster's clock |
 
 use std::time::Duration;
@@ -14,11 +14,10 @@ use std::time::Duration;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER};
 
+use crate::runtime::clock::Uptime;
 use crate::runtime::cluster_clock::ClusterClock;
 
 const AFTER_NOW: &str = "now+";
-/// A client of version 0.9 that forwards the spool reads the number with its sign.
-const BY_OWN_CLOCK: &str = "+";
 
 type Header<'a> = (&'a str, Option<&'a [u8]>);
 
@@ -29,12 +28,19 @@ pub(super) fn after_now(duration: Duration) -> String {
 
 /// The microseconds of a value from [`after_now`].
 pub(super) fn duration_in(value: &[u8]) -> Option<u64> {
-    number_after(AFTER_NOW, value)
+    let digits = value.strip_prefix(AFTER_NOW.as_bytes())?;
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
-fn number_after(prefix: &str, value: &[u8]) -> Option<u64> {
-    let digits = value.strip_prefix(prefix.as_bytes())?;
-    str::from_utf8(digits).ok()?.parse().ok()
+/// The microseconds of a spooled duration, and when they began.
+fn spooled_duration_in(value: &[u8]) -> Option<(u64, Uptime)> {
+    let (duration, start) = str::from_utf8(value).ok()?.split_once('@')?;
+    let (boot, micros) = start.split_once('+')?;
+    let start = Uptime {
+        boot: boot.parse().ok()?,
+        micros: micros.parse().ok()?,
+    };
+    Some((duration_in(duration.as_bytes())?, start))
 }
 
 #[inline]
@@ -47,17 +53,20 @@ pub(super) fn is_time(name: &str) -> bool {
 pub(crate) enum Present {
     Cluster(u64),
     /// No broker was reached yet.
-    Own(u64),
+    Own { wall_us: u64, uptime: Uptime },
 }
 
 impl Present {
     pub(crate) fn of(clock: &ClusterClock) -> Self {
-        let own = || Self::Own(clock.own.wall_micros());
+        let own = || Self::Own {
+            wall_us: clock.own.wall_micros(),
+            uptime: clock.own.uptime(),
+        };
         clock.known_micros().map_or_else(own, Self::Cluster)
     }
 
     pub(crate) const fn micros(self) -> u64 {
-        let (Self::Cluster(micros) | Self::Own(micros)) = self;
+        let (Self::Cluster(micros) | Self::Own { wall_us: micros, .. }) = self;
         micros
     }
 }
@@ -73,22 +82,26 @@ pub(crate) fn with_durations_resolved<T>(
         let duration_us = duration_in(value)?;
         Some(match present() {
             Present::Cluster(now_us) => now_us.saturating_add(duration_us).to_string(),
-            Present::Own(now_us) => format!("{BY_OWN_CLOCK}{}", now_us.saturating_add(duration_us)),
+            Present::Own { uptime, .. } => {
+                format!("{AFTER_NOW}{duration_us}@{}+{}", uptime.boot, uptime.micros)
+            }
         })
     };
     with_times_replaced(headers, resolve, use_them)
 }
 
 /// Passes the headers of a spooled message to `use_them` with the times of the cluster's clock,
-/// which is `ahead_us` ahead of this machine's.
-pub(crate) fn with_own_times_converted<T>(
+/// which shows `cluster_us` at this uptime.
+pub(crate) fn with_spooled_durations_resolved<T>(
     headers: &[Header<'_>],
-    ahead_us: i64,
+    cluster_us: u64,
+    uptime: Uptime,
     use_them: impl FnOnce(&[Header<'_>]) -> T,
 ) -> T {
     let convert = |value: &[u8]| {
-        let own_us = number_after(BY_OWN_CLOCK, value)?;
-        Some(own_us.saturating_add_signed(ahead_us).to_string())
+        let (duration_us, start) = spooled_duration_in(value)?;
+        let start_us = cluster_us.saturating_sub(uptime.micros_since(start));
+        Some(start_us.saturating_add(duration_us).to_string())
     };
     with_times_replaced(headers, convert, use_them)
 }
@@ -128,27 +141,40 @@ mod tests {
         ("note", Some(b"now+5")),
     ];
 
-    fn forwarded(accepted: Present, ahead_us: i64) -> Vec<String> {
+    const CLUSTER_US: u64 = 1_000;
+    const FORWARDED: Uptime = Uptime { boot: 7, micros: 50 };
+
+    fn offline(boot: u32, micros: u64) -> Present {
+        let uptime = Uptime { boot, micros };
+        Present::Own { wall_us: 0, uptime }
+    }
+
+    fn forwarded(accepted: Present) -> Vec<String> {
         let values = |headers: &[Header<'_>]| {
             let values = headers.iter().filter_map(|(_, value)| *value);
             values
                 .map(|value| value.escape_ascii().to_string())
                 .collect()
         };
-        let forward = |stored: &[Header<'_>]| with_own_times_converted(stored, ahead_us, values);
+        let forward = |stored: &[Header<'_>]| with_spooled_durations_resolved(stored, CLUSTER_US, FORWARDED, values);
         with_durations_resolved(&GIVEN, || accepted, forward)
     }
 
     #[test]
     fn duration_counts_from_the_time_of_the_cluster() {
         assert_eq!(
-            forwarded(Present::Cluster(100), -40),
+            forwarded(Present::Cluster(100)),
             ["105", "70", "now+5"]
         );
     }
 
     #[test]
-    fn time_of_an_offline_spool_is_corrected_when_it_is_forwarded() {
-        assert_eq!(forwarded(Present::Own(140), -40), ["105", "70", "now+5"]);
+    fn duration_of_an_offline_spool_counts_from_the_acceptance() {
+        assert_eq!(forwarded(offline(7, 20)), ["975", "70", "now+5"]);
+    }
+
+    #[test]
+    fn duration_of_another_boot_counts_from_the_forwarding() {
+        assert_eq!(forwarded(offline(8, 20)), ["1005", "70", "now+5"]);
     }
 }

@@ -13,9 +13,6 @@ use quorate_protocol::{EndPosition, HybridTime, Offset, Start as WireStart, Star
 use crate::text::parse::MILLISECOND;
 use crate::text::{parse, rfc3339};
 
-/// How far a start may be ahead of the cluster's clock. A program may take it from its own.
-const AHEAD_MAX: Duration = Duration::from_secs(60);
-
 /// Where a subscription or a page starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -26,8 +23,8 @@ pub enum Start {
     Latest,
     /// This offset.
     Offset(u64),
-    /// The first record that was appended at or after this time. A time that is more than a minute
-    /// ahead of the cluster's clock is refused.
+    /// The first record that was appended at or after this time. The call waits for a time that is
+    /// up to 5 s ahead of the cluster's clock, and refuses a later one.
     Time(SystemTime),
     /// The first record that was appended at or after the time this long ago, by the cluster's
     /// clock.
@@ -54,13 +51,12 @@ pub enum End {
 }
 
 impl Start {
-    /// How far it is in the future, if that is too far. Brokers would begin with the next record.
-    pub(crate) fn too_far_ahead(self, now_us: u64) -> Option<Duration> {
-        let Self::Time(time) = self else {
-            return None;
-        };
-        let ahead = Duration::from_micros(micros_of(time).saturating_sub(now_us));
-        (ahead > AHEAD_MAX).then_some(ahead)
+    /// How far it is in the future.
+    pub(crate) fn ahead_of(self, now_us: u64) -> Duration {
+        match self {
+            Self::Time(time) => Duration::from_micros(micros_of(time).saturating_sub(now_us)),
+            _ => Duration::ZERO,
+        }
     }
 
     /// The start as it is at this Unix time in microseconds, which does not move with the clock.

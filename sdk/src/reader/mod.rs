@@ -257,7 +257,7 @@ impl Read {
         if let Some(error) = self.error {
             return Err(error);
         }
-        self.handle.core.check_start(self.options.from).await?;
+        self.handle.core.await_start(self.options.from).await?;
         let now_us = self.handle.core.cluster_clock.micros();
         self.options.from = self.options.from.at(now_us);
 

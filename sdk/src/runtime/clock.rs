@@ -1,8 +1,10 @@
 //! The clocks of a client. No other file of this crate reads a clock.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_protocol::internal::micros_of;
+use quorate_protocol::crc32c;
+use quorate_protocol::internal::{micros, micros_of};
 use tokio::time::sleep;
 
 /// The clocks of one client.
@@ -20,6 +22,25 @@ enum Start {
     Machine(Duration),
     /// By the calling runtime, whose time a test may pause.
     Runtime(tokio::time::Instant),
+}
+
+/// A monotonic time that other processes can compare with theirs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Uptime {
+    /// Differs for each start of a machine. It is 0 on systems that have no such id.
+    pub(crate) boot: u32,
+    pub(crate) micros: u64,
+}
+
+impl Uptime {
+    /// The time that has surely passed. Nothing measures it across a start of the machine.
+    pub(crate) const fn micros_since(self, earlier: Self) -> u64 {
+        if self.boot == earlier.boot {
+            self.micros.saturating_sub(earlier.micros)
+        } else {
+            0
+        }
+    }
 }
 
 impl Clock {
@@ -41,6 +62,19 @@ impl Clock {
             Start::Machine(start) => since_boot().saturating_sub(start),
             Start::Runtime(start) => tokio::time::Instant::now().saturating_duration_since(start),
         }
+    }
+
+    pub(crate) fn uptime(&self) -> Uptime {
+        static BOOT: LazyLock<u32> = LazyLock::new(|| {
+            std::fs::read("/proc/sys/kernel/random/boot_id").map_or(0, |id| crc32c(&id))
+        });
+
+        let (boot, time) = match self.start {
+            Start::Machine(_) => (*BOOT, since_boot()),
+            Start::Runtime(_) => (0, self.monotonic()),
+        };
+        let micros = micros(time);
+        Uptime { boot, micros }
     }
 
     /// Microseconds since the Unix epoch by the wall clock.
@@ -91,8 +125,7 @@ fn since_boot() -> Duration {
 #[cfg(not(unix))]
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
 fn since_boot() -> Duration {
-    static FIRST: std::sync::LazyLock<std::time::Instant> =
-        std::sync::LazyLock::new(std::time::Instant::now);
+    static FIRST: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
     FIRST.elapsed()
 }
 

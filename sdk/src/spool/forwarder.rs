@@ -131,9 +131,7 @@ impl<'a> SpoolForwarder<'a> {
                 .batch_bytes_max
                 .min(link.batch_bytes_max()),
             broker_bytes_max: link.batch_bytes_max(),
-            cluster_ahead_us: (core.cluster_clock.micros())
-                .wrapping_sub(core.clock.wall_micros())
-                .cast_signed(),
+            clock: core.cluster_clock.clone(),
             skipped: shared.ledger.borrow().state.skipped.clone(),
             refusals: self.refusals.clone(),
         };

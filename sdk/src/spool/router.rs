@@ -14,8 +14,9 @@ use quorate_protocol::{
 
 use crate::error::Result;
 use crate::message::MessageRef;
-use crate::message::times::with_own_times_converted;
+use crate::message::times::with_spooled_durations_resolved;
 use crate::producer::Compressor;
+use crate::runtime::cluster_clock::ClusterClock;
 use crate::spool::contents::MessageFile;
 use crate::spool::frame::{FrameAddress, invalid_batch};
 use crate::spool::reader::SpoolReader;
@@ -90,8 +91,7 @@ pub(super) struct SpoolRouter {
     pub(super) batch_bytes: usize,
     /// `limits.batch_bytes_max` of the brokers.
     pub(super) broker_bytes_max: usize,
-    /// How far the cluster's clock is ahead of this machine's.
-    pub(super) cluster_ahead_us: i64,
+    pub(super) clock: ClusterClock,
     pub(super) skipped: BTreeSet<u64>,
     pub(super) refusals: KnownRefusals,
 }
@@ -115,6 +115,7 @@ impl SpoolRouter {
     ) -> Result<RoutedChunk> {
         let mut draft = ChunkDraft::default();
         let (mut next, mut bytes) = (from, 0);
+        let (now_us, uptime) = (self.clock.micros(), self.clock.own.uptime());
         while next < until && bytes < CHUNK_BYTES && next - from < CHUNK_MESSAGES {
             let found = reader.peek(files, next)?;
             let first = found.map_or(until, |frame| frame.numbers.first.min(until));
@@ -131,7 +132,7 @@ impl SpoolRouter {
                 if number < next {
                     return Ok(());
                 }
-                with_own_times_converted(record.headers, self.cluster_ahead_us, |headers| {
+                with_spooled_durations_resolved(record.headers, now_us, uptime, |headers| {
                     let record = RecordDraft { headers, ..*record };
                     self.route(&mut draft, number, &record, frame.partition)
                 })

@@ -15,6 +15,8 @@ static long ahead_s;
 __attribute__((constructor)) static void read_setting(void) {
   const char *seconds = getenv("WRONG_CLOCK_S");
   ahead_s = seconds == NULL ? 0 : atol(seconds);
+  /* The children of this process then have the right clock. */
+  if (getenv("WRONG_CLOCK_ALONE") != NULL) unsetenv("LD_PRELOAD");
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {

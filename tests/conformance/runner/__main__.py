@@ -176,13 +176,14 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
         opens = {client: prepare_spool(client, arguments, directory) for client in of_spools}
         starts = {client: prepare(client, arguments, directory) for client in of_groups}
         quorate = built(arguments.broker)
+        wrong_clock = WrongClock(directory)
+        new_cluster = partial(Cluster, quorate, wrong_clock.for_older_certificates())
         # One broker for all would be busy with hundreds of topics and groups, in a debug build.
         shared = {}
         for client in clients:
-            shared[client] = Cluster(quorate, data / client, 1)
+            shared[client] = new_cluster(data / client, 1)
             stack.callback(shared[client].stop)
         cancelled = threading.Event()
-        wrong_clock = WrongClock(directory)
 
         def play(number: int, scenario: AnyScenario, client: str) -> tuple[bool, str]:
             if cancelled.is_set():
@@ -192,15 +193,15 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
             try:
                 if isinstance(scenario, OutageScenario):
                     if scenario.own_cluster:
-                        cluster = Cluster(quorate, data / str(number), 1, "100ms")
+                        cluster = new_cluster(data / str(number), 1, "100ms")
                 elif isinstance(scenario, ProgramScenario):
                     if scenario.own_cluster:
-                        cluster = Cluster(quorate, data / str(number), 1)
+                        cluster = new_cluster(data / str(number), 1)
                 elif scenario.brokers > 1:
                     respawn = "100ms" if isinstance(scenario, SpoolScenario) else "0"
-                    cluster = Cluster(quorate, data / str(number), scenario.brokers, respawn)
+                    cluster = new_cluster(data / str(number), scenario.brokers, respawn)
 
-                seen = cluster.with_variables(wrong_clock.variables(clock, client))
+                seen = cluster.with_variables(wrong_clock.variables(clock))
                 if isinstance(scenario, OutageScenario):
                     OutagePlay(seen, drivers[client], data / f"outage-{number}").run(scenario)
                 elif isinstance(scenario, ProgramScenario):

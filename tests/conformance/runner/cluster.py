@@ -28,7 +28,14 @@ class Refused(Failure):
 class Cluster:
     """Runs `quorate dev` on free ports, with data and context in a new directory."""
 
-    def __init__(self, quorate: Path, directory: Path, brokers: int, respawn: str = "0") -> None:
+    def __init__(
+        self,
+        quorate: Path,
+        dev_variables: dict[str, str],
+        directory: Path,
+        brokers: int,
+        respawn: str = "0",
+    ) -> None:
         self._quorate = quorate
         inherited = os.environ.items()
         self.environment = {
@@ -43,7 +50,8 @@ class Cluster:
         command += ["--nodes", brokers]
         # As in production, publishing creates no topic.
         command += ["--set", "limits.auto_create_partitions=0"]
-        self._process = Process([*command, "--data", directory / "data"], self.environment)
+        command += ["--data", directory / "data"]
+        self._process = Process(command, self.environment | dev_variables)
         line = self._process.line(2 * DEADLINE_S)
         if line is None:
             self.stop()

@@ -8,8 +8,6 @@ from runner.scenario import SUITE
 
 # The plays take turns. The values are seconds ahead of the cluster's clock.
 CLOCKS = {"right": 0, "ahead": 600, "behind": -600}
-# Node's TLS refuses a certificate that is not valid yet, and the CA backdates by five minutes.
-NODE_BEHIND_MAX_S = 240
 
 
 class WrongClock:
@@ -19,8 +17,8 @@ class WrongClock:
         source = SUITE / "drivers/wrong_clock.c"
         subprocess.run([*command, str(source), "-o", str(self._library)], check=True)
 
-    def variables(self, clock: str, client: str) -> dict[str, str]:
-        seconds = max(CLOCKS[clock], -NODE_BEHIND_MAX_S) if client == "node" else CLOCKS[clock]
+    def variables(self, clock: str) -> dict[str, str]:
+        seconds = CLOCKS[clock]
         if seconds == 0:
             return {}
         return {
@@ -28,3 +26,7 @@ class WrongClock:
             "WRONG_CLOCK_S": str(seconds),
             "ASAN_OPTIONS": "verify_asan_link_order=0",
         }
+
+    def for_older_certificates(self) -> dict[str, str]:
+        """For `quorate dev`. Node's TLS refuses a certificate that is not valid yet."""
+        return self.variables("behind") | {"WRONG_CLOCK_ALONE": "1"}

@@ -151,7 +151,7 @@ impl ConfigureGroup {
             return Err(Error::invalid(message));
         }
         if let Some(from) = options.group.from {
-            core.check_start(from).await?;
+            core.await_start(from).await?;
         }
         let now = core.cluster_clock.micros();
         Ok(SetGroup {
