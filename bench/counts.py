@@ -147,14 +147,8 @@ def fleet(program: str, directory: Path) -> list[Row]:
     rows = []
     for role, members in (("clients", loads), ("three brokers", brokers)):
         parts = [one for member in members for one in member]
-        message = per(summed(parts), rate * PERIOD_S * periods)
-        # What the run has cost beyond its messages, which includes the handshakes.
-        start = {
-            key: (count - message.get(key, 0) * rate * seconds) / (PUBLISHERS * PARTITIONS)
-            for key, count in total(parts).items()
-        }
-        rows += [Row("200 publishers", role, message), Row("opening a stream", role, start)]
-    return sorted(rows, key=lambda row: row.work)
+        rows.append(Row("200 publishers", role, per(summed(parts), rate * PERIOD_S * periods)))
+    return rows
 
 
 WORKLOADS = {"single": single, "fleet": fleet}

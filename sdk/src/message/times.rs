@@ -53,7 +53,10 @@ pub(super) fn is_time(name: &str) -> bool {
 pub(crate) enum Present {
     Cluster(u64),
     /// No broker was reached yet.
-    Own { wall_us: u64, uptime: Uptime },
+    Own {
+        wall_us: u64,
+        uptime: Uptime,
+    },
 }
 
 impl Present {
@@ -66,7 +69,10 @@ impl Present {
     }
 
     pub(crate) const fn micros(self) -> u64 {
-        let (Self::Cluster(micros) | Self::Own { wall_us: micros, .. }) = self;
+        let (Self::Cluster(micros)
+        | Self::Own {
+            wall_us: micros, ..
+        }) = self;
         micros
     }
 }
@@ -142,7 +148,10 @@ mod tests {
     ];
 
     const CLUSTER_US: u64 = 1_000;
-    const FORWARDED: Uptime = Uptime { boot: 7, micros: 50 };
+    const FORWARDED: Uptime = Uptime {
+        boot: 7,
+        micros: 50,
+    };
 
     fn offline(boot: u32, micros: u64) -> Present {
         let uptime = Uptime { boot, micros };
@@ -156,16 +165,15 @@ mod tests {
                 .map(|value| value.escape_ascii().to_string())
                 .collect()
         };
-        let forward = |stored: &[Header<'_>]| with_spooled_durations_resolved(stored, CLUSTER_US, FORWARDED, values);
+        let forward = |stored: &[Header<'_>]| {
+            with_spooled_durations_resolved(stored, CLUSTER_US, FORWARDED, values)
+        };
         with_durations_resolved(&GIVEN, || accepted, forward)
     }
 
     #[test]
     fn duration_counts_from_the_time_of_the_cluster() {
-        assert_eq!(
-            forwarded(Present::Cluster(100)),
-            ["105", "70", "now+5"]
-        );
+        assert_eq!(forwarded(Present::Cluster(100)), ["105", "70", "now+5"]);
     }
 
     #[test]
