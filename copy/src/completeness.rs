@@ -241,6 +241,7 @@ mod tests {
         let held = Point {
             topics: vec![TopicPoint {
                 name: "orders".to_owned(),
+                growths: quorate_protocol::Growths::default(),
                 id,
                 replicas: 1,
                 settings: TopicSettings::default(),

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::copy::GroupDefinition;
 use quorate_protocol::{
-    GroupOwner, GroupPosition, Offset, PauseTimes, RecordBatch, Term, Text, TopicId, TopicSettings,
+    GroupOwner, GroupPosition, Growths, Offset, PauseTimes, RecordBatch, Term, Text, TopicId,
+    TopicSettings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -114,6 +115,9 @@ pub struct TopicPoint {
     pub settings: TopicSettings,
     /// All partitions, in the order of their numbers.
     pub partitions: Vec<PartitionPoint>,
+    /// Where the topic has got more partitions.
+    #[serde(default, skip_serializing_if = "Growths::is_empty")]
+    pub growths: Growths,
     /// The data files that hold the records.
     pub files: Files,
 }

@@ -34,6 +34,8 @@ export interface GroupDescription {
     delayed: number | null;
     /** The parked records. */
     aside: number;
+    /** The records in other partitions that come first, because the topic has grown. */
+    waits_for: { partition: number; from: number; until: number }[];
     [field: string]: unknown;
   }[];
   [field: string]: unknown;

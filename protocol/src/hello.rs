@@ -43,6 +43,10 @@ pub const FEATURE_PUBLISHERS: u64 = 1 << 17;
 /// stream, in a [`TimeMark`](crate::TimeMark).
 pub const FEATURE_TIME: u64 = 1 << 18;
 
+/// The bit in `features` of a broker that accepts the number of partitions in a Publish frame, and
+/// of a client that answers the frame [`Boundary`](crate::Boundary).
+pub const FEATURE_BOUNDARIES: u64 = 1 << 19;
+
 /// The longest batch that may be sent before its stream is accepted. Until then it waits in QUIC's
 /// window, where the broker does not count its memory.
 pub const FIRST_BATCH_BYTES_MAX: usize = 8_000;

@@ -74,6 +74,10 @@ wire_code! {
         TIME_MARK = 0x39,
         /// What compaction has removed from the partition.
         COMPACTION = 0x3A,
+        /// The next records of the subscription come after records of other partitions.
+        BOUNDARY = 0x3B,
+        /// The subscriber asks for the records behind a boundary.
+        PASS_BOUNDARY = 0x3C,
         /// What a member of a consumer group wants to consume.
         GROUP_JOIN = 0x50,
         /// The member has joined.

@@ -11,6 +11,7 @@ mod access;
 mod admin;
 mod balance;
 mod batch;
+mod boundaries;
 mod bounded;
 mod certificate;
 mod checksum;
@@ -85,6 +86,11 @@ pub use batch::{
     RECORDS_WITH_IDS_MAX, RecordBatch, RecordDraft, RecordRun, RecordView, Records, RunOrigin,
     RunPosition, Stamp, UNCOMPRESSED_BYTES_MAX, compress, control_batch, decompress, records,
 };
+pub use boundaries::{
+    ASKED_IDS_MAX, BOUNDARIES_MAX, Boundary, GrownTopic, GrownTopics, Growth, Growths,
+    OLDER_KEYS_MAX, PassBoundary, PeerBoundary, PeerCommitBoundary, PeerFindIds, PeerFindOlder,
+    PeerFoundIds, PeerOlderKeys, Stretch,
+};
 pub use bounded::{Blob, Bounded, Text, TooLong};
 pub use certificate::{CertificateRenewed, RenewCertificate};
 pub use checksum::{Crc32c, crc32c};
@@ -133,9 +139,9 @@ pub use group_owner::{GroupOwner, GroupOwnerText, GroupOwners, RestoreGroupOwner
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
-    BrokerInfo, ClusterIdentity, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, FEATURE_LEVELS,
-    FEATURE_PUBLISHERS, FEATURE_TIME, FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject,
-    LEVEL_MIN, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES,
+    BrokerInfo, ClusterIdentity, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
+    FEATURE_LEVELS, FEATURE_PUBLISHERS, FEATURE_TIME, FIRST_BATCH_BYTES_MAX, Hello, HelloAck,
+    HelloReject, LEVEL_MIN, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
@@ -175,7 +181,8 @@ pub use peer::{
 };
 pub use permission::{Access, Permission, Resource};
 pub use produce::{
-    Ack, AckLevel, Acks, Nack, PUBLISH_HEADER_LEN, PUBLISH_PREFIX_LEN, PublishHeader, Rewind,
+    Ack, AckLevel, Acks, KnownRecord, Nack, PUBLISH_HEADER_LEN, PUBLISH_PREFIX_LEN, PublishHeader,
+    Rewind,
 };
 pub use producer_names::{
     ListProducerNames, ListedProducerName, ProducerNameList, SelectProducerNames,

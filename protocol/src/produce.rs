@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounded::{Bounded, Text};
 use crate::error_code::ErrorCode;
 use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
-use crate::ids::{BrokerId, Credit, HybridTime, Offset, Sequence, Term};
+use crate::ids::{BrokerId, Credit, HybridTime, Offset, PartitionId, Sequence, Term};
 use crate::kind::Kind;
 use crate::message::{DecodeError, messages};
 use crate::wire_code::wire_code;
@@ -38,6 +38,9 @@ pub struct PublishHeader {
     pub level: AckLevel,
     /// 0, or [`PublishHeader::EXPECT_NEWEST`].
     pub flags: u8,
+    /// The number of partitions by which the batch was routed; 0 = not stated. Only with
+    /// [`FEATURE_BOUNDARIES`](crate::FEATURE_BOUNDARIES).
+    pub partitions: u16,
     /// Time limit for accepting the batch; 0 = default.
     pub deadline_ms: u32,
     /// Append the batch only if it gets this offset. With [`PublishHeader::EXPECT_NEWEST`]: only if
@@ -91,8 +94,40 @@ pub struct Nack {
     pub leader: Option<BrokerId>,
     /// When to retry; 0 = not specified.
     pub retry_after_ms: u32,
-    /// Records of the batch that are duplicates: index in the batch and offset in the log.
+    /// Records of the batch that are duplicates, each as a [`KnownRecord`].
     pub duplicates: Bounded<(u32, Offset), 4096>,
+}
+
+/// A record of a refused batch whose id the topic has already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KnownRecord {
+    /// Its index in the batch.
+    pub index: u32,
+    /// The partition of the first copy, if that is another one.
+    pub partition: Option<PartitionId>,
+    /// The offset of the first copy.
+    pub offset: Offset,
+}
+
+impl KnownRecord {
+    /// The bits of the index. Those above have the other partition plus one.
+    const INDEX_BITS: u32 = 16;
+
+    /// As in [`Nack::duplicates`].
+    pub fn to_wire(self) -> (u32, Offset) {
+        let other = self.partition.map_or(0, |partition| partition.get() + 1);
+        (other << Self::INDEX_BITS | self.index, self.offset)
+    }
+
+    /// The reverse of [`Self::to_wire`].
+    pub fn from_wire((number, offset): (u32, Offset)) -> Self {
+        let other = (number >> Self::INDEX_BITS).checked_sub(1);
+        Self {
+            index: number % (1 << Self::INDEX_BITS),
+            partition: other.map(PartitionId::new),
+            offset,
+        }
+    }
 }
 
 /// The producer continues from this sequence.
@@ -139,8 +174,9 @@ impl PublishHeader {
         let [e0, e1, e2, e3, e4, e5, e6, e7] = expect.to_le_bytes();
         let level = self.level.get();
         let flags = self.flags;
+        let [p0, p1] = self.partitions.to_le_bytes();
         [
-            level, flags, 0, 0, d0, d1, d2, d3, e0, e1, e2, e3, e4, e5, e6, e7,
+            level, flags, p0, p1, d0, d1, d2, d3, e0, e1, e2, e3, e4, e5, e6, e7,
         ]
     }
 
@@ -172,14 +208,15 @@ impl PublishHeader {
         let Some(header) = body.first_chunk::<PUBLISH_HEADER_LEN>() else {
             return Err(malformed("the body ends inside its header"));
         };
-        let [level, flags, z0, z1, d0, d1, d2, d3, expect @ ..] = *header;
-        if flags > Self::EXPECT_NEWEST || z0 != 0 || z1 != 0 {
+        let [level, flags, p0, p1, d0, d1, d2, d3, expect @ ..] = *header;
+        if flags > Self::EXPECT_NEWEST {
             return Err(malformed("reserved bits are set"));
         }
         let expect = u64::from_le_bytes(expect);
         Ok(Self {
             level: AckLevel::new(level),
             flags,
+            partitions: u16::from_le_bytes([p0, p1]),
             deadline_ms: u32::from_le_bytes([d0, d1, d2, d3]),
             expect_offset: (expect != Self::NO_EXPECTATION).then_some(Offset::new(expect)),
         })
@@ -196,6 +233,7 @@ mod tests {
             let header = PublishHeader {
                 level: AckLevel::QUORUM,
                 flags: 0,
+                partitions: 1_024,
                 deadline_ms: 5000,
                 expect_offset,
             };
@@ -209,6 +247,7 @@ mod tests {
         let header = |flags, expect_offset| PublishHeader {
             level: AckLevel::QUORUM,
             flags,
+            partitions: 0,
             deadline_ms: 0,
             expect_offset,
         };
@@ -223,7 +262,7 @@ mod tests {
 
     #[test]
     fn reserved_bits_are_refused() {
-        for (at, bits) in [(1, 2), (2, 1), (3, 1)] {
+        for (at, bits) in [(1, 2), (1, 128)] {
             let mut bytes = [0; PUBLISH_HEADER_LEN];
             bytes[at] = bits;
             assert!(PublishHeader::parse(&bytes).is_err());
@@ -235,6 +274,7 @@ mod tests {
         let header = PublishHeader {
             level: AckLevel::LEADER,
             flags: 0,
+            partitions: 0,
             deadline_ms: 1,
             expect_offset: None,
         };

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::AccessRuleList;
 use crate::admin::DedupWindow;
+use crate::boundaries::GrownTopics;
 use crate::bounded::{Blob, Bounded, Text};
 use crate::client_list::ClientMeanWaits;
 use crate::control::Reply;
@@ -89,6 +90,10 @@ impl TaggedField for GroupPauses {
 
 impl TaggedField for PublisherTopics {
     const TAG: u16 = 26;
+}
+
+impl TaggedField for GrownTopics {
+    const TAG: u16 = 27;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

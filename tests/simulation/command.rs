@@ -29,6 +29,7 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --links         run the simulated cells of the table of narrow links, or those in LINK_CELLS
   --slow CELL     run a cell of the table of what can be slow, or `all`; the last option
   --month CELL    run a queue with bad jobs, such as `key-many`, or `all`; takes --seed or --seeds
+  --growth        add partitions to a topic under load and faults; takes --seed or --seeds
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
@@ -62,6 +63,8 @@ pub(crate) enum Command {
         seeds: Range<u64>,
         aloud: bool,
     },
+    /// Add partitions to a topic.
+    Growth { seeds: Range<u64>, aloud: bool },
     /// Write a copy of the source with planted bugs.
     Plant(PathBuf),
     /// Find out how many seeds it takes to detect these bugs.
@@ -119,6 +122,7 @@ impl Command {
         let mut aloud = false;
         let mut scenario = None;
         let mut month = None;
+        let mut grows = false;
         let mut hunts = false;
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
@@ -146,6 +150,7 @@ impl Command {
                     return Ok(Self::Slow { cell, aloud });
                 }
                 "--month" => month = Some(value()?.clone()),
+                "--growth" => grows = true,
                 "--hunt" => hunts = true,
                 "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),
                 "--aloud" => aloud = true,
@@ -156,10 +161,13 @@ impl Command {
                 word => words.push(word.to_owned()),
             }
         }
-        if let Some(cell) = month {
+        if month.is_some() || grows {
             let first: u64 = seed.unwrap_or(0);
             let seeds = seeds.unwrap_or(first..first + 1);
-            return Ok(Self::Month { cell, seeds, aloud });
+            return Ok(match month {
+                Some(cell) => Self::Month { cell, seeds, aloud },
+                None => Self::Growth { seeds, aloud },
+            });
         }
         if scenario.is_some() && (seeds.is_some() || hunts || batch.faults.is_some()) {
             return Err(format!(

@@ -104,6 +104,8 @@ mod fault;
 #[cfg(simulator)]
 mod fence;
 #[cfg(simulator)]
+mod growth;
+#[cfg(simulator)]
 mod handled;
 #[cfg(simulator)]
 mod host;
@@ -198,6 +200,7 @@ fn main() -> std::process::ExitCode {
         Ok(Command::Links { aloud }) => narrow_links::run(aloud),
         Ok(Command::Slow { cell, aloud }) => slowness::run(&cell, aloud),
         Ok(Command::Month { cell, seeds, aloud }) => month::run(&cell, seeds, aloud),
+        Ok(Command::Growth { seeds, aloud }) => growth::run(seeds, aloud),
         Ok(Command::Seed(options)) => batch::run_here(options),
         Err(usage) => {
             eprintln!("{usage}");

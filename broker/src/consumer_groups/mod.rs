@@ -67,6 +67,7 @@ impl ConsumerGroups {
     /// Starts the background tasks that all groups share.
     pub fn start(parts: GroupParts) -> Self {
         let groups = Self::new(parts);
+        groups.answer_for_parents();
         groups.start_task(
             Task::essential("leaderships of consumer groups"),
             groups.clone().follow_leaderships(),

@@ -80,7 +80,7 @@ pub(super) struct MetadataInner {
     pub(super) staleness: Arc<StalenessChecks>,
     pub(super) storage_meter: Arc<StorageMeter>,
     /// Answers requests of other brokers for as long as this handle lives.
-    pub(super) _peer_requests: Arc<PeerRequestHandler>,
+    pub(super) peer_requests: Arc<PeerRequestHandler>,
 }
 
 impl MetadataInner {

@@ -17,6 +17,7 @@
 
 mod access;
 mod balancer;
+mod boundaries;
 mod brokers;
 mod consumer_groups;
 mod copies;
@@ -43,6 +44,7 @@ mod topics;
 mod zones;
 
 pub use balancer::planner;
+pub(crate) use boundaries::leader::{decode_question, led_partition, refusal};
 pub use brokers::reload_slot::Reload;
 pub(crate) use consumer_groups::defaults::is_default_setting;
 pub(crate) use consumer_groups::pause::GroupPause;

@@ -130,8 +130,14 @@ impl Metadata {
             storage,
             Arc::clone(&metrics),
         );
-        let reconciled_epoch =
-            start_controllers(&context, &balancer, &handler, &metrics, &tracker, stop);
+        let reconciled_epoch = start_controllers(
+            &context,
+            &balancer,
+            &handler,
+            &metrics,
+            &tracker,
+            stop.clone(),
+        );
         let metadata = Self::of(MetadataInner {
             limits: RwLock::new(config.limits),
             config,
@@ -151,9 +157,25 @@ impl Metadata {
             balancer,
             staleness,
             storage_meter,
-            _peer_requests: handler,
+            peer_requests: handler,
         });
+        metadata.start_boundary_tasks(&metrics, &tracker, stop);
         Ok(metadata.with_open_replicas().await)
+    }
+
+    fn start_boundary_tasks(
+        &self,
+        metrics: &Arc<Metrics>,
+        tracker: &TaskTracker,
+        stop: CancellationToken,
+    ) {
+        let completing = stop
+            .clone()
+            .run_until_cancelled_owned(self.clone().complete_growths());
+        metrics.start_task(tracker, Task::background("growth of topics"), completing);
+
+        let lowering = stop.run_until_cancelled_owned(self.clone().lower_boundaries());
+        metrics.start_task(tracker, Task::background("check of boundaries"), lowering);
     }
 
     /// Waits until the replicas of the present topology are open.
@@ -373,6 +395,7 @@ fn handle_peer_requests(
         reload: ReloadSlot::default(),
         follower_reads: FollowerReads::new(leaders.clone(), Arc::clone(&environment.clock)),
         balancer: OnceLock::new(),
+        groups: OnceLock::new(),
     });
 
     let checks = Arc::clone(&handler.follower_reads).run();

@@ -21,7 +21,8 @@
 //!    first id.
 //!
 //! Version 7 is that of a promoted copy: the u64 offset of the promotion, followed by a whole state
-//! of another version.
+//! of another version. Version 8 is that of a log with a boundary: the u32 number of partitions and
+//! the u64 offset of the newest one, followed by a whole state of a lower version.
 //!
 //! From feature level 7 on, the part that all replicas have alike ends with the deliveries of each
 //! position, if any position has one: what the change with the tag 24 stores. From level 9 on, if any
@@ -42,6 +43,7 @@ use quorate_protocol::{
     ControlRecord, HybridTime, Offset, ProducerEpoch, ProducerId, Sequence, Term,
 };
 
+use crate::partition::boundary::LoggedBoundary;
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::cursors::Cursors;
@@ -65,6 +67,8 @@ const WITH_ID_FILES: u16 = 6;
 /// The u64 offset at which a copy was promoted, followed by a state of another version. From
 /// feature level 3 on.
 const PROMOTED: u16 = 7;
+/// The newest boundary, followed by a state of a lower version. From feature level 10 on.
+const WITH_BOUNDARY: u16 = 8;
 
 /// What was removed from the log apart from whole segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -142,6 +146,29 @@ pub(crate) fn split_promoted(state: &[u8]) -> (Option<Offset>, &[u8]) {
     match fields.and_then(<[u8]>::split_first_chunk) {
         Some((end, state)) if !state.is_empty() => {
             (Some(Offset::new(u64::from_le_bytes(*end))), state)
+        }
+        _ => (None, state),
+    }
+}
+
+/// The state of a partition whose log may have a boundary.
+pub(crate) fn with_boundary(state: Bytes, boundary: Option<LoggedBoundary>) -> Bytes {
+    let Some(LoggedBoundary { partitions, offset }) = boundary else {
+        return state;
+    };
+    let mut writer = Writer::default();
+    writer.u16(WITH_BOUNDARY);
+    writer.u32(partitions);
+    writer.u64(offset.get());
+    Bytes::from([&writer.into_bytes(), &state[..]].concat())
+}
+
+/// The reverse of [`with_boundary`].
+pub(crate) fn split_boundary(state: &[u8]) -> (Option<LoggedBoundary>, &[u8]) {
+    let mut reader = Reader::new(state);
+    match (reader.u16(), reader.u32(), reader.u64().map(Offset::new)) {
+        (Ok(WITH_BOUNDARY), Ok(partitions), Ok(offset)) if !reader.is_empty() => {
+            (Some(LoggedBoundary { partitions, offset }), reader.rest())
         }
         _ => (None, state),
     }
@@ -430,6 +457,20 @@ mod tests {
         assert_eq!(with_promotion(state.to_vec().into(), end), stored[..]);
         assert_eq!(split_promoted(&stored), (end, &state[..]));
         assert_eq!(split_promoted(&state), (None, &state[..]));
+    }
+
+    #[test]
+    fn boundary_precedes_the_state_in_stable_bytes() {
+        let state = [1, 0];
+        let boundary = Some(LoggedBoundary {
+            partitions: 4,
+            offset: Offset::new(9),
+        });
+        let stored = [8, 0, 4, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 1, 0];
+
+        assert_eq!(with_boundary(state.to_vec().into(), boundary), stored[..]);
+        assert_eq!(split_boundary(&stored), (boundary, &state[..]));
+        assert_eq!(split_boundary(&state), (None, &state[..]));
     }
 
     #[test]

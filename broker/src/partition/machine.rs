@@ -8,7 +8,7 @@
 //!
 //! | | applied | in flight |
 //! |---|---|---|
-//! | what | producers' sequences, message ids, cursors, deletions, compaction passes, promotion | sequences and ids of appended entries that are not applied; `recent_keys` |
+//! | what | producers' sequences, message ids, cursors, deletions, compaction passes, promotion, boundary | sequences, ids and the boundary of appended entries that are not applied; `recent_keys` |
 //! | where | on every replica | on a ready leader |
 //! | changed by | `apply`, for each committed entry, in order | `admit`, for each proposal |
 //! | lost | never: a checkpoint and the log after it restore it | when the leadership ends |
@@ -26,10 +26,11 @@
 //! 1. The partition is writable, and the batch obeys the rules of its topic.
 //! 2. Its sequence numbers are the producer's next ones.
 //! 3. Its message ids are new.
-//! 4. Its condition holds, and the quota has room.
+//! 4. It was routed by the present number of partitions, and no parent has one of its ids.
+//! 5. Its condition holds, and the quota has room.
 //!
 //! Duplicates are found before step 4, because a retry must get the receipt of its original even if
-//! that original has made the condition false or has filled the quota.
+//! a boundary has followed that, or it has made the condition false or has filled the quota.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,6 +45,7 @@ use quorate_storage::{CompactionOrder, Entry, EntryKind, LogReader, OpenError, R
 use tokio::sync::watch;
 
 use crate::partition::batch_cache::BatchCache;
+use crate::partition::boundary::{BatchRoute, BoundaryInFlight, LoggedBoundary};
 use crate::partition::checkpoint;
 use crate::partition::checkpoint::RemovedRecords;
 use crate::partition::condition::{Condition, check_spool};
@@ -77,11 +79,17 @@ pub enum Proposal {
         draft: DraftBatch,
         /// Refuse the batch unless this holds.
         condition: Option<Condition>,
+        /// How it has come to this partition.
+        route: BatchRoute,
         /// Answer once the batch is in the leader's log, before it is committed.
         early: bool,
     },
     /// Refuse the lower epochs of a named producer from now on.
     Takeover(TakeoverParams),
+    /// Refuse the batches that are routed by fewer partitions from now on.
+    Boundary(u32),
+    /// Append nothing, and list the known ids of this batch in a refusal.
+    FindIds(DraftBatch),
     /// Remove all entries up to this one.
     Trim {
         /// The last entry to remove.
@@ -123,6 +131,7 @@ pub struct PartitionMachine {
     cache: Arc<BatchCache>,
     /// Of a compacted topic, while this replica leads.
     recent_keys: RecentKeys,
+    boundary_in_flight: Option<BoundaryInFlight>,
     quota: Option<StorageGate>,
     phase: Option<watch::Receiver<BrokerPhase>>,
     /// `None` until `attach`.
@@ -158,6 +167,7 @@ impl PartitionMachine {
             progress,
             cache,
             recent_keys: RecentKeys::default(),
+            boundary_in_flight: None,
             quota: None,
             phase: None,
             log: None,
@@ -242,6 +252,7 @@ impl PartitionMachine {
         &mut self,
         draft: DraftBatch,
         condition: Option<Condition>,
+        route: &BatchRoute,
         early: bool,
         entry: NextEntry,
     ) -> Admission<Reply> {
@@ -255,13 +266,13 @@ impl PartitionMachine {
         if fingerprint.producer.spool_owner().is_some() {
             let position = self.dedup.spool_position(fingerprint.producer);
             return match check_spool(&fingerprint, condition, position) {
-                Ok(()) => self.append_fresh(draft, fingerprint, None, early, entry),
+                Ok(()) => self.append_fresh(draft, fingerprint, None, route, early, entry),
                 Err(refusal) => Admission::Answer(Reply::Refused(refusal)),
             };
         }
         match self.dedup.check_sequence(&fingerprint) {
             SequenceVerdict::Fresh => {
-                self.append_fresh(draft, fingerprint, condition, early, entry)
+                self.append_fresh(draft, fingerprint, condition, route, early, entry)
             }
             SequenceVerdict::Duplicate(position) => Admission::Answer(Reply::Published(
                 Receipt::duplicate(position, fingerprint.count),
@@ -289,20 +300,17 @@ impl PartitionMachine {
         draft: DraftBatch,
         fingerprint: BatchFingerprint,
         condition: Option<Condition>,
+        route: &BatchRoute,
         early: bool,
         entry: NextEntry,
     ) -> Admission<Reply> {
         let NextEntry { index, stamp } = entry;
         let position = BatchPosition::from(&stamp);
         if draft.attributes().has_ids {
-            let window = &mut self.dedup.window;
-            let filed = match self.filed_ids.found(&draft, window, stamp.append_time) {
-                Ok(filed) => filed,
+            let verdict = match self.reserve_ids(&draft, entry) {
+                Ok(verdict) => verdict,
                 Err(error) => return self.unreadable_ids(&error),
             };
-            let verdict = window.reserve(index, position, draft.message_ids(), &filed);
-            // The first search builds the index of the window.
-            self.filed_ids.count(window);
             match verdict {
                 IdVerdict::Fresh => {}
                 IdVerdict::Known(first) => {
@@ -313,15 +321,16 @@ impl PartitionMachine {
                         Reply::Refused(Refusal::partial_duplicate(known, fingerprint.count));
                     // The producer takes the known ids as stored, so the answer waits until they
                     // are committed.
-                    return match in_flight {
-                        Some(index) => Admission::Join { index, reply },
-                        None => Admission::Answer(reply),
-                    };
+                    return answer_after(in_flight, reply);
                 }
                 IdVerdict::Repeated(at) => {
                     return Admission::Answer(Reply::Refused(Refusal::repeated_id(at)));
                 }
             }
+        }
+        if let Some(refusal) = self.refuse_route(route, fingerprint.count) {
+            self.dedup.release_ids(index);
+            return refusal;
         }
         let next = stamp.base_offset;
         let holds = condition.map(|condition| condition.check(&draft, next, &self.recent_keys));
@@ -341,6 +350,72 @@ impl PartitionMachine {
             reply: Some(Reply::Published(receipt)),
             early,
         }
+    }
+
+    /// Adds the ids of a batch to those in flight, if all are new.
+    fn reserve_ids(
+        &mut self,
+        draft: &DraftBatch,
+        NextEntry { index, stamp }: NextEntry,
+    ) -> Result<IdVerdict, Arc<ReadError>> {
+        let window = &mut self.dedup.window;
+        let filed = self.filed_ids.found(draft, window, stamp.append_time)?;
+        let position = BatchPosition::from(&stamp);
+        let verdict = window.reserve(index, position, draft.message_ids(), &filed);
+        // The first search builds the index of the window.
+        self.filed_ids.count(window);
+        Ok(verdict)
+    }
+
+    fn find_ids(&mut self, draft: &DraftBatch, entry: NextEntry) -> Admission<Reply> {
+        let verdict = self.reserve_ids(draft, entry);
+        self.dedup.release_ids(entry.index);
+
+        let count = draft.record_count();
+        let known = match verdict {
+            Ok(IdVerdict::Fresh) => Vec::new(),
+            Ok(IdVerdict::Known(first)) => {
+                let offsets = (first.base_offset.get()..).map(Offset::new);
+                (0..count).zip(offsets).collect()
+            }
+            Ok(IdVerdict::Partial { known, .. }) => known,
+            Ok(IdVerdict::Repeated(at)) => {
+                return Admission::Answer(Reply::Refused(Refusal::repeated_id(at)));
+            }
+            Err(error) => return self.unreadable_ids(&error),
+        };
+        Admission::Answer(Reply::Refused(Refusal::partial_duplicate(known, count)))
+    }
+
+    /// The number of partitions of the newest boundary, and its entry unless that is applied.
+    fn newest_boundary(&self) -> Option<(u32, Option<LogIndex>)> {
+        match self.boundary_in_flight {
+            Some(BoundaryInFlight { partitions, index }) => Some((partitions, Some(index))),
+            None => Some(((*self.progress.boundary.lock())?.partitions, None)),
+        }
+    }
+
+    fn refuse_route(&self, route: &BatchRoute, count: u32) -> Option<Admission<Reply>> {
+        if let Some((partitions, in_flight)) = self.newest_boundary()
+            && let Err(refusal) = route.check_count(partitions)
+        {
+            // The producer sends the batch elsewhere, so no other leader may be able to store it.
+            return Some(answer_after(in_flight, Reply::Refused(refusal)));
+        }
+        let refusal = route.check_ids(count).err()?;
+        Some(Admission::Answer(Reply::Refused(refusal)))
+    }
+
+    fn append_boundary(&mut self, partitions: u32, entry: NextEntry) -> Admission<Reply> {
+        if let Some((newest, in_flight)) = self.newest_boundary()
+            && newest >= partitions
+        {
+            return answer_after(in_flight, Reply::Noted);
+        }
+        let index = entry.index;
+        self.boundary_in_flight = Some(BoundaryInFlight { partitions, index });
+        // Answered by `apply`, so that the proposer finds its offset.
+        append_control(&ControlRecord::Boundary { partitions }, entry.stamp, None)
     }
 
     /// All messages are in the log already, but with other sequence numbers. A control record takes
@@ -378,11 +453,7 @@ impl PartitionMachine {
                 Admission::Answer(Reply::Refused(Refusal::of_sequence(verdict, &fingerprint)))
             }
             Some((current, in_flight)) if current >= takeover.epoch => {
-                let reply = Reply::Noted;
-                match in_flight {
-                    Some(index) => Admission::Join { index, reply },
-                    None => Admission::Answer(reply),
-                }
+                answer_after(in_flight, Reply::Noted)
             }
             // No epoch is lower. An entry would make a forgotten producer look like a new one.
             None if takeover.epoch == ProducerEpoch::new(0) => Admission::Answer(Reply::Noted),
@@ -430,6 +501,11 @@ impl PartitionMachine {
                 self.progress.delete_below(to)
             }
             Ok(ControlRecord::Promote) => self.progress.promote(batch.base_offset()),
+            Ok(ControlRecord::Boundary { partitions }) => {
+                let offset = batch.base_offset();
+                *self.progress.boundary.lock() = Some(LoggedBoundary { partitions, offset });
+                self.boundary_in_flight.take_if(|own| own.index <= index);
+            }
             Ok(ControlRecord::Cursors(changes)) => self.apply_cursors(index, &changes),
             Ok(ControlRecord::Compact {
                 pass,
@@ -504,6 +580,8 @@ impl StateMachine for PartitionMachine {
             Proposal::Cursors(changes) => changes.len(),
             Proposal::Copy(CopyProposal(entry)) => entry.size(),
             Proposal::Takeover(_)
+            | Proposal::Boundary(_)
+            | Proposal::FindIds(_)
             | Proposal::Trim { .. }
             | Proposal::Roll
             | Proposal::Loss
@@ -514,7 +592,9 @@ impl StateMachine for PartitionMachine {
 
     fn prepare(&mut self, proposal: &Proposal, slot: EntrySlot) -> bool {
         match proposal {
-            Proposal::Publish { draft, .. } if draft.attributes().has_ids => {
+            Proposal::Publish { draft, .. } | Proposal::FindIds(draft)
+                if draft.attributes().has_ids =>
+            {
                 self.refresh_rules();
                 self.filed_ids
                     .prepare(draft, &mut self.dedup.window, slot.append_time)
@@ -531,8 +611,14 @@ impl StateMachine for PartitionMachine {
         // An entry that was admitted at this index or a later one was never appended.
         self.dedup.drop_in_flight(slot.index);
         self.recent_keys.end_at(slot.next_offset);
+        self.boundary_in_flight
+            .take_if(|own| own.index >= slot.index);
         self.refresh_rules();
         let stamp = slot.stamp();
+        let entry = NextEntry {
+            index: slot.index,
+            stamp,
+        };
         let record = match proposal {
             // The proposal may have waited in a queue since its session checked the fence.
             Proposal::Publish { .. } | Proposal::Takeover(_) | Proposal::Cursors(_)
@@ -545,17 +631,16 @@ impl StateMachine for PartitionMachine {
             Proposal::Publish {
                 draft,
                 condition,
+                route,
                 early,
             } => {
-                let index = slot.index;
-                let admission = self.publish(draft, condition, early, NextEntry { index, stamp });
+                let admission = self.publish(draft, condition, &route, early, entry);
                 self.filed_ids.end_search();
                 return admission;
             }
-            Proposal::Takeover(takeover) => {
-                let index = slot.index;
-                return self.take_over(takeover, NextEntry { index, stamp });
-            }
+            Proposal::Takeover(takeover) => return self.take_over(takeover, entry),
+            Proposal::Boundary(partitions) => return self.append_boundary(partitions, entry),
+            Proposal::FindIds(draft) => return self.find_ids(&draft, entry),
             Proposal::Copy(CopyProposal(entry)) => return self.copy(entry, stamp),
             Proposal::Trim { up_to } => ControlRecord::Trim { up_to },
             Proposal::Roll => ControlRecord::Blank,
@@ -643,6 +728,7 @@ impl StateMachine for PartitionMachine {
             self.dedup.window.drop_index();
             self.filed_ids.unload();
             self.recent_keys.clear();
+            self.boundary_in_flight = None;
             self.measure();
         }
         self.is_ready_leader = role == RaftRole::Leader && ready;
@@ -665,10 +751,12 @@ impl StateMachine for PartitionMachine {
             compactions: compactions.clone(),
         };
         let state = checkpoint::encode(&self.dedup, &cursors, &removed);
-        checkpoint::with_promotion(state, self.progress.copy.promoted_at())
+        let state = checkpoint::with_promotion(state, self.progress.copy.promoted_at());
+        checkpoint::with_boundary(state, *self.progress.boundary.lock())
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<(), RestoreError> {
+        let (boundary, state) = checkpoint::split_boundary(state);
         let (promoted_at, state) = checkpoint::split_promoted(state);
         let decoded = checkpoint::decode(state, self.rules.window);
         let (dedup, cursors, removed) =
@@ -681,6 +769,7 @@ impl StateMachine for PartitionMachine {
         self.dedup = dedup;
         self.dedup.share_spools(&self.progress.spools);
         *self.cursors.write() = cursors;
+        *self.progress.boundary.lock() = boundary;
         self.progress.restore_deleted_below(removed.below);
         *self.progress.compactions.write() = removed.compactions;
         Ok(())
@@ -701,6 +790,14 @@ impl StateMachine for PartitionMachine {
 )]
 fn undecodable(index: LogIndex, why: &str) -> ! {
     panic!("the committed control record at index {index} {why}")
+}
+
+/// Answers once the entry in flight is committed, if there is one.
+fn answer_after(in_flight: Option<LogIndex>, reply: Reply) -> Admission<Reply> {
+    match in_flight {
+        Some(index) => Admission::Join { index, reply },
+        None => Admission::Answer(reply),
+    }
 }
 
 fn append_control(record: &ControlRecord, stamp: Stamp, reply: Option<Reply>) -> Admission<Reply> {

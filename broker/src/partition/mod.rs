@@ -13,6 +13,7 @@
 mod append;
 mod batch_cache;
 mod batch_pieces;
+mod boundary;
 mod change_log;
 mod checkpoint;
 pub(crate) mod codec;
@@ -50,6 +51,7 @@ mod subscribers;
 mod worklists;
 
 pub use append::{AppendError, PendingAppend};
+pub use boundary::BatchRoute;
 pub(crate) use change_log::{ChangeCursor, ChangeLog};
 pub use condition::{Condition, NewestOfKey};
 pub use copy::CopyProposal;

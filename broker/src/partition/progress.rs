@@ -10,6 +10,7 @@ use quorate_protocol::{GroupId, Offset, ReplicaId, Term};
 use tokio::sync::watch;
 
 use crate::metrics::{Counter, Metrics};
+use crate::partition::boundary::LoggedBoundary;
 use crate::partition::change_log::ChangeLog;
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::copy::{CopyStatus, Fence};
@@ -121,6 +122,7 @@ pub(crate) struct Progress {
     pub(crate) compactions: RwLock<CompactionHistory>,
     /// The positions of spools, as far as the log is applied.
     pub(crate) spools: Arc<RwLock<Spools>>,
+    pub(crate) boundary: Mutex<Option<LoggedBoundary>>,
     pub(crate) copy: CopyStatus,
     pub(crate) fence: Fence,
 }
@@ -152,6 +154,7 @@ impl Progress {
             deleted_below: AtomicU64::new(0),
             compactions: RwLock::default(),
             spools: Arc::default(),
+            boundary: Mutex::default(),
             copy: CopyStatus::default(),
             fence: Fence::default(),
         }

@@ -18,6 +18,7 @@ impl ReplayedPartition {
     /// The state in a checkpoint.
     pub(crate) fn decode(state: &[u8]) -> Option<Self> {
         let unlimited = WindowLimits::new(u32::MAX, u64::MAX);
+        let (_, state) = checkpoint::split_boundary(state);
         let (_, state) = checkpoint::split_promoted(state);
         let (_, cursors, removed) = checkpoint::decode(state, unlimited).ok()?;
         Some(Self {

@@ -35,6 +35,7 @@ async fn send(producer: &mut Producer, sequence: u64, level: AckLevel, deadline_
     let header = PublishHeader {
         level,
         flags: 0,
+        partitions: 0,
         deadline_ms,
         expect_offset: None,
     };

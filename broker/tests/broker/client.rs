@@ -437,6 +437,7 @@ impl Producer {
         let header = PublishHeader {
             level,
             flags: 0,
+            partitions: 0,
             deadline_ms: 5000,
             expect_offset: None,
         };

@@ -22,6 +22,7 @@ async fn publishing_beyond_credit_resets_only_the_stream() {
         let header = PublishHeader {
             level: AckLevel::QUORUM,
             flags: 0,
+            partitions: 0,
             deadline_ms: 0,
             expect_offset: None,
         };

@@ -216,6 +216,7 @@ async fn stalled_disk_gives_correct_answers_within_the_deadline() {
     let header = PublishHeader {
         level: AckLevel::QUORUM,
         flags: 0,
+        partitions: 0,
         deadline_ms: 200,
         expect_offset: None,
     };
@@ -273,6 +274,7 @@ async fn full_disk_refuses_batches_until_it_has_space() {
     let hurried = PublishHeader {
         level: AckLevel::QUORUM,
         flags: 0,
+        partitions: 0,
         deadline_ms: 100,
         expect_offset: None,
     };

@@ -35,6 +35,7 @@ mod group_moves;
 mod group_owners;
 mod group_settings;
 mod groups;
+mod growth;
 mod job_rules;
 mod job_topic;
 mod jobs;

@@ -47,6 +47,7 @@ async fn await_unused(broker: &Broker, purpose: Purpose) {
 const HEADER: PublishHeader = PublishHeader {
     level: AckLevel::QUORUM,
     flags: 0,
+    partitions: 0,
     deadline_ms: 60_000,
     expect_offset: None,
 };

@@ -156,6 +156,7 @@ async fn batch_with_an_unmet_expected_offset_is_not_appended() {
     let header = PublishHeader {
         level: AckLevel::QUORUM,
         flags: 0,
+        partitions: 0,
         deadline_ms: 0,
         expect_offset: Some(Offset::new(9)),
     };

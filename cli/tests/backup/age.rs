@@ -178,6 +178,7 @@ async fn write_topic(
     partition.read_us = time_us;
     let mut topic = TopicPoint {
         name: format!("busy-{id:02}"),
+        growths: quorate_protocol::Growths::default(),
         id: TopicId::new(id),
         replicas: 1,
         settings: TopicSettings::default(),

@@ -17,6 +17,7 @@ mod estate;
 mod expiry_sequences;
 mod failures;
 mod groups;
+mod growth;
 mod keeping;
 #[cfg(feature = "s3")]
 mod mock;

@@ -257,6 +257,12 @@ impl TargetCluster {
             admin
                 .alter_topic(name)
                 .partitions(definition.partitions)
+                .force()
+                .await?;
+        }
+        if !topic.growths.is_empty() {
+            copies
+                .restore_growths(name, copy.id, topic.growths.clone())
                 .await?;
         }
         let partitions =

@@ -61,6 +61,7 @@ mod tests {
         let mut point = Point {
             topics: vec![TopicPoint {
                 name: "jobs".to_owned(),
+                growths: quorate_protocol::Growths::default(),
                 id: TopicId::new(1),
                 replicas: 1,
                 settings: TopicSettings::default(),

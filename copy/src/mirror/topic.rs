@@ -1,7 +1,7 @@
 //! One topic of a mirror: its settings, its records, and then its positions.
 
 use quorate::copy::TopicDefinition;
-use quorate_protocol::{StorageMode, TopicId, TopicSettings};
+use quorate_protocol::{Growths, StorageMode, TopicId, TopicSettings};
 
 use crate::definitions::{changeable, differences};
 use crate::destination::{TargetCluster, TargetTopic};
@@ -33,6 +33,7 @@ struct OpenCopy {
     held: Vec<PartitionPoint>,
     /// The log start and the positions that each partition has.
     written: Vec<PartitionPoint>,
+    growths: Growths,
 }
 
 impl MirroredTopic {
@@ -202,7 +203,12 @@ impl OpenCopy {
         earlier: Option<Self>,
     ) -> Result<Self> {
         let (writer, before) = match earlier {
-            Some(Self { writer, held, .. }) if held.len() == topic.partitions.len() => {
+            Some(Self {
+                writer,
+                held,
+                growths,
+                ..
+            }) if held.len() == topic.partitions.len() && growths == topic.growths => {
                 (writer, held)
             }
             other => {
@@ -233,6 +239,7 @@ impl OpenCopy {
             writer,
             held,
             written,
+            growths: topic.growths.clone(),
         })
     }
 }

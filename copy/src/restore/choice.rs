@@ -245,6 +245,7 @@ impl ChosenPoints {
                 offer.copy_us = notes.copy_us(base.id);
                 let count = later.partitions.len().max(base.partitions.len());
                 base.partitions.resize_with(count, PartitionPoint::default);
+                base.growths = later.growths.clone();
                 offer.extension = Some(Extension {
                     until_us,
                     reach_us: reach_us(point, self.latest_us).min(until_us),
@@ -391,6 +392,7 @@ mod tests {
             };
             let topic = TopicPoint {
                 name: "orders".to_owned(),
+                growths: quorate_protocol::Growths::default(),
                 id: TopicId::new(1),
                 replicas: 1,
                 settings: TopicSettings::default(),

@@ -465,6 +465,7 @@ mod tests {
             backup: Backup::without_head(Store::directory(location), 1..=1, String::new()),
             base: TopicPoint {
                 name: "orders".to_owned(),
+                growths: quorate_protocol::Growths::default(),
                 id: TopicId::new(1),
                 replicas: 1,
                 settings: TopicSettings::default(),

@@ -44,6 +44,7 @@ pub(crate) fn batch(offset: u64, size: usize) -> RecordBatch {
 pub(crate) fn topic(start: u64, end: u64) -> TopicPoint {
     TopicPoint {
         name: "orders".to_owned(),
+        growths: quorate_protocol::Growths::default(),
         id: TOPIC,
         replicas: 3,
         settings: TopicSettings {

@@ -6,6 +6,7 @@
 //! read at the end. `DeliveryCounter` counts losses, duplicates and reorderings without a history,
 //! for high rates. `GroupChecker` checks the guarantees of consumer groups, and `check_jobs`
 //! applies them to the runs of jobs. `CallChecker` checks failed calls and waits.
+//! `KeyOrderChecker` follows keys across the partitions of a topic that grows.
 //!
 //! This crate has no access to brokers, processes or clocks, so every test with clients can use it.
 
@@ -17,6 +18,7 @@ mod deliveries;
 mod group;
 mod history;
 mod jobs;
+mod key_order;
 mod number_set;
 mod verdict;
 
@@ -26,5 +28,6 @@ pub use deliveries::DeliveryCounter;
 pub use group::{Acknowledged, GroupChecker, GroupPromises, MemberRecord, RecordId, RecordLease};
 pub use history::{Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition};
 pub use jobs::{JobRun, JobVerdict, check_jobs};
+pub use key_order::KeyOrderChecker;
 pub use number_set::NumberSet;
 pub use verdict::{Rule, Verdict};

@@ -133,6 +133,21 @@ pub struct GroupPartitionView {
     pub parked: u64,
     /// The earlier name of `parked`.
     pub aside: u64,
+    /// The records in other partitions that come first, because the topic has grown. In key order,
+    /// only the records of their keys wait.
+    pub waits_for: Vec<OlderRecordsView>,
+}
+
+/// Records from before a topic got more partitions.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OlderRecordsView {
+    /// Their partition.
+    pub partition: u32,
+    /// The first of them that is not settled.
+    pub from: u64,
+    /// The offset after the last one.
+    pub until: u64,
 }
 
 /// The output of `quorate group create --json` and `quorate group set --json`.
@@ -284,6 +299,11 @@ impl From<&GroupDescription> for GroupDetailsView {
 
 impl From<&GroupPartition> for GroupPartitionView {
     fn from(at: &GroupPartition) -> Self {
+        let older = at.waits_for.iter().map(|older| OlderRecordsView {
+            partition: older.partition.get(),
+            from: older.from.get(),
+            until: older.until.get(),
+        });
         Self {
             topic: at.topic.clone(),
             partition: at.partition.get(),
@@ -298,6 +318,7 @@ impl From<&GroupPartition> for GroupPartitionView {
             member: at.member.map(|member| member.to_string()),
             parked: at.aside,
             aside: at.aside,
+            waits_for: older.collect(),
         }
     }
 }

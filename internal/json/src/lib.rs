@@ -37,8 +37,8 @@ pub use cluster::{
 pub use event::{EventView, InheritedView};
 pub use group::{
     ConfiguredGroupView, DropView, GroupDetailsView, GroupListView, GroupMemberView,
-    GroupPartitionView, ListedGroupView, OwnedPartitionView, ParkedRecordView, ParkedView,
-    RedriveView,
+    GroupPartitionView, ListedGroupView, OlderRecordsView, OwnedPartitionView, ParkedRecordView,
+    ParkedView, RedriveView,
 };
 pub use group_move::{GroupMoveView, MovedPositionView, ResetCountsView};
 pub use group_status::{DeadLettersView, PauseChangeView, PauseView};

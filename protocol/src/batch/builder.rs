@@ -43,7 +43,7 @@ pub struct BatchIdentity {
 }
 
 /// Builds one batch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BatchBuilder {
     /// Space for the header, followed by the records.
     bytes: Vec<u8>,

@@ -39,6 +39,8 @@ wire_code! {
         SKIP = 9,
         /// See [`ControlRecord::Promote`].
         PROMOTE = 10,
+        /// See [`ControlRecord::Boundary`].
+        BOUNDARY = 11,
     }
 }
 
@@ -88,6 +90,11 @@ pub enum ControlRecord {
     },
     /// The copy accepts publishers from here on. From feature level 3 on.
     Promote,
+    /// No batch that was routed by fewer partitions follows. From feature level 10 on.
+    Boundary {
+        /// The new number of partitions.
+        partitions: u32,
+    },
 }
 
 /// Creates a stamped batch with a control record.
@@ -158,6 +165,7 @@ impl ControlRecord {
             }
             Self::Skip { to } => (ControlType::SKIP, &to.get().to_le_bytes()[..]),
             Self::Promote => (ControlType::PROMOTE, &[][..]),
+            Self::Boundary { partitions } => (ControlType::BOUNDARY, &partitions.to_le_bytes()[..]),
             Self::Metadata(command) => (ControlType::METADATA, &command[..]),
             Self::Duplicates(note) => (ControlType::DUPLICATES, &note[..]),
             Self::Cursors(changes) => (ControlType::CURSORS, &changes[..]),
@@ -197,6 +205,10 @@ impl ControlRecord {
                 to: Offset::new(raw),
             }),
             ControlType::PROMOTE if body.is_empty() => Ok(Self::Promote),
+            ControlType::BOUNDARY => match body.try_into().map(u32::from_le_bytes) {
+                Ok(partitions) => Ok(Self::Boundary { partitions }),
+                Err(_) => Err(malformed("it is not 4 bytes long")),
+            },
             ControlType::METADATA => Ok(Self::Metadata(value.slice_ref(body))),
             ControlType::DUPLICATES => Ok(Self::Duplicates(value.slice_ref(body))),
             ControlType::CURSORS => Ok(Self::Cursors(value.slice_ref(body))),

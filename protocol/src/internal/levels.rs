@@ -58,3 +58,5 @@ pub const GROUP_OWNERS_LEVEL: u16 = 10;
 pub const TAKEOVER_LEVEL: u16 = 10;
 /// Batches with their publisher, and the setting `store_publisher`.
 pub const PUBLISHER_LEVEL: u16 = 10;
+/// Boundaries, in the metadata and in the logs of a topic that gets more partitions.
+pub const BOUNDARY_LEVEL: u16 = 10;

@@ -7,8 +7,8 @@ use crate::bounded::Text;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
-    access, admin, balance, certificate, client_list, cluster, copy, debug, deliveries, gateway,
-    group_admin, group_control, group_moves, group_owner, history, jobs, join, leases,
+    access, admin, balance, boundaries, certificate, client_list, cluster, copy, debug, deliveries,
+    gateway, group_admin, group_control, group_moves, group_owner, history, jobs, join, leases,
     producer_names, quota, revocation, session, spool, stream, zones,
 };
 
@@ -254,6 +254,12 @@ operations! {
         /// Give a consumer group the owner that it has in another cluster.
         RESTORE_GROUP_OWNER = 167: RestoreGroupOwner(group_owner::RestoreGroupOwner) -> cluster::ClusterChanged,
             Change, ManageCluster, "group.restore", |r| Resource::group(&r.name);
+        /// The topics that have boundaries. The page after the last topic is empty.
+        LIST_GROWN_TOPICS = 169: ListGrownTopics(admin::ListTopicPage) -> boundaries::GrownTopics,
+            Read, Connect, "list_topics", |_r| Resource::NONE;
+        /// Give a read-only copy the boundaries of its source.
+        RESTORE_GROWTHS = 170: RestoreGrowths(boundaries::GrownTopic) -> cluster::ClusterChanged,
+            Change, ManageCluster, "topic.create_copy", |r| Resource::topic(&r.name);
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its
@@ -311,6 +317,12 @@ operations! {
         PEER_CHECK_COPY = 123;
         /// Between brokers: how far the start of the sender is.
         PEER_START = 126;
+        /// Between brokers: the receiver commits the boundary of a partition that it leads.
+        PEER_COMMIT_BOUNDARY = 171;
+        /// Between brokers: the message ids that a partition has before a boundary.
+        PEER_FIND_IDS = 172;
+        /// Between brokers: what a consumer group has not settled before a boundary.
+        PEER_FIND_OLDER = 173;
     }
 }
 

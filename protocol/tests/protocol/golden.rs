@@ -131,12 +131,14 @@ fn publish_cases() -> Vec<Case> {
     let least = PublishHeader {
         level: AckLevel::NONE,
         flags: 0,
+        partitions: 0,
         deadline_ms: 0,
         expect_offset: None,
     };
     let most = PublishHeader {
         level: AckLevel::QUORUM,
         flags: 0,
+        partitions: 0,
         deadline_ms: u32::MAX,
         expect_offset: Some(Offset::new(u64::MAX - 1)),
     };

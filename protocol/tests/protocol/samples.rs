@@ -499,6 +499,18 @@ structs! {
     GroupPauses { pauses }
     PublisherTopics { positions }
     RestoreGroupOwner { name owner }
+    Growth { partitions time_us boundaries }
+    Growths { list }
+    GrownTopic { name id growths }
+    GrownTopics { topics }
+    Boundary { parents }
+    PassBoundary { group }
+    PeerCommitBoundary { topic partition partitions }
+    PeerBoundary { offset }
+    PeerFindIds { topic partition below ids }
+    PeerFoundIds { known }
+    PeerFindOlder { topic partition below group }
+    PeerOlderKeys { keys }
     CopyStateParams { positions promoted }
     CopyState { log_start end term read_only }
     CopyStep { expected to deletes }
@@ -800,6 +812,8 @@ wire_types! {
         MarkTimes: "mark_times",
         TimeMark: "time_mark",
         Compaction: "compaction",
+        Boundary: "boundary",
+        PassBoundary: "pass_boundary",
         Throttled: "throttled",
         RecordFilter: "filter",
         End: "end",
@@ -879,6 +893,15 @@ wire_types! {
         GroupPauses: "group_pauses",
         PublisherTopics: "publisher_topics",
         RestoreGroupOwner: "restore_group_owner",
+        Growths: "growths",
+        GrownTopic: "grown_topic",
+        GrownTopics: "grown_topics",
+        PeerCommitBoundary: "peer_commit_boundary",
+        PeerBoundary: "peer_boundary",
+        PeerFindIds: "peer_find_ids",
+        PeerFoundIds: "peer_found_ids",
+        PeerFindOlder: "peer_find_older",
+        PeerOlderKeys: "peer_older_keys",
         CopyStateParams: "copy_state_params",
         FindSpool: "find_spool",
         SpoolFound: "spool_found",

@@ -4,7 +4,9 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_protocol::{AlterTopic as AlterTopicBody, Bounded, Text, TopicAltered, rpc};
+use quorate_protocol::{
+    AlterTopic as AlterTopicBody, Bounded, GrownTopics, Text, TopicAltered, rpc,
+};
 
 use crate::admin::{Admin, LostAnswer, Repeat, malformed, valid};
 use crate::config::TopicSettings;
@@ -43,6 +45,7 @@ impl Admin {
             name: name.to_owned(),
             changes: Vec::new(),
             dry_run: false,
+            force: false,
         }
     }
 }
@@ -60,6 +63,7 @@ pub struct AlterTopic {
     name: String,
     changes: Vec<(String, String)>,
     dry_run: bool,
+    force: bool,
 }
 
 impl AlterTopic {
@@ -71,7 +75,8 @@ impl AlterTopic {
         self
     }
 
-    /// The number of partitions, which can only grow. Keys then map to different partitions.
+    /// The number of partitions, which can only grow. Keys then map to other partitions, and keep
+    /// their order and their message ids.
     pub fn partitions(self, count: u32) -> Self {
         self.set("partitions", &count.to_string())
     }
@@ -124,6 +129,33 @@ impl AlterTopic {
         self
     }
 
+    /// Adds partitions even where that is refused: while a queue in key order has thousands of
+    /// delayed jobs, or before the upgrade of the cluster is finalized.
+    pub fn force(mut self) -> Self {
+        self.force = true;
+        self
+    }
+
+    /// Refuses a request that adds partitions at a bad time.
+    async fn check_partitions(&self, request: &AlterTopicBody) -> Result<()> {
+        let dry_run = AlterTopicBody {
+            dry_run: true,
+            ..request.clone()
+        };
+        let admin = &self.admin;
+        let (planned, fields): (TopicAltered, _) =
+            admin.ask_with_fields(rpc::ALTER_TOPIC, &dry_run).await?;
+        let present = admin.handle.core.topic_now(&self.name, false).await?;
+        if planned.partitions as usize <= present.partitions.len() {
+            return Ok(());
+        }
+
+        let has_boundaries = fields.get::<GrownTopics>().map_err(malformed)?.is_some();
+        admin
+            .check_added_partitions(&self.name, &present.settings, has_boundaries)
+            .await
+    }
+
     async fn alter(self) -> Result<AlteredTopic> {
         let changes = self.changes.iter().map(|(name, value)| {
             let text = |text: &str| {
@@ -151,6 +183,10 @@ impl AlterTopic {
             changes: Bounded::clipped(changes),
             dry_run: self.dry_run,
         };
+        if !self.force && self.changes.iter().any(|(name, _)| name == "partitions") {
+            Box::pin(self.check_partitions(&request)).await?;
+        }
+
         let lost_answer = LostAnswer {
             maybe_done: format!("the topic `{}` may have been changed", self.name),
             check_with: format!("see its settings: quorate topic describe {}", self.name),

@@ -10,13 +10,14 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::try_join_all;
 use quorate_protocol::{
     Body, ChangeGroup, DescribeGroup, Generation, GroupChangeKind, GroupChanged, GroupStatus,
-    GroupStatuses, GroupSummary as SummaryBody, GroupUses, GroupWork, ListGroupMembers, ListGroups,
-    MemberId, MemberProcess, Offset, PartitionCursor, PartitionId, Rpc, StartPosition,
-    TaggedFields, Text, matches_pattern, rpc,
+    GroupStatuses, GroupSummary as SummaryBody, GroupUses, GroupWork, GrownTopics, Growths,
+    ListGroupMembers, ListGroups, MemberId, MemberProcess, Offset, PartitionCursor, PartitionId,
+    Rpc, StartPosition, TaggedFields, Text, matches_pattern, rpc,
 };
 
 use crate::admin::group_settings::by_name;
 use crate::admin::group_status::{DeadLetterSummary, GroupPause};
+use crate::admin::growth::{OlderRecords, note_waits};
 use crate::admin::survey::{Partial, Survey};
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::connection::Link;
@@ -116,6 +117,9 @@ pub struct GroupPartition {
     pub aside: u64,
     /// What the lag consists of. `None` unless the group is a work queue.
     pub jobs: Option<JobCounts>,
+    /// The records in other partitions that come first, because the topic has grown. In key order,
+    /// only the records of their keys wait.
+    pub waits_for: Vec<OlderRecords>,
 }
 
 /// The records of a work queue that are not settled.
@@ -272,12 +276,14 @@ impl Admin {
     ) -> Result<GroupDescription> {
         let mut asking = Vec::new();
         for link in &survey.links {
-            asking.push(self.group_at(link, name));
+            asking.push(self.group_with_growths_at(link, name));
         }
 
         let mut found = GroupDescription::empty(name);
         let mut members = BTreeMap::new();
-        for part in try_join_all(asking).await? {
+        let mut grown = BTreeMap::new();
+        for (part, growths) in try_join_all(asking).await? {
+            grown.extend(growths);
             found.created = part.created;
             found.settings = part.settings;
             found.paused = found.paused.or(part.paused);
@@ -307,12 +313,22 @@ impl Admin {
         found.partitions.sort_by_key(place);
         // A partition may have got another leader between two answers.
         found.partitions.dedup_by_key(|at| place(at));
+        note_waits(&mut found, &grown);
         Ok(found)
     }
 
     /// A group, as far as one broker knows it.
     pub(super) async fn group_at(&self, link: &Link, name: &Text<128>) -> Result<GroupDescription> {
-        let mut found = GroupDescription::empty(name);
+        Ok(self.group_with_growths_at(link, name).await?.0)
+    }
+
+    /// Also returns the growths of its topics, by name.
+    async fn group_with_growths_at(
+        &self,
+        link: &Link,
+        name: &Text<128>,
+    ) -> Result<(GroupDescription, BTreeMap<String, Growths>)> {
+        let (mut found, mut grown) = (GroupDescription::empty(name), BTreeMap::new());
         let mut request = DescribeGroup {
             name: name.clone(),
             after: None,
@@ -327,6 +343,12 @@ impl Admin {
                 found.dead_letters = DeadLetterSummary::of(status);
             }
 
+            let GrownTopics { topics } = fields.get().map_err(malformed)?.unwrap_or_default();
+            grown.extend(
+                topics
+                    .into_iter()
+                    .map(|topic| (topic.name.to_string(), topic.growths)),
+            );
             found.created = time_of(group.created_us);
             found.settings = by_name(&group.settings);
             for (number, at) in group.partitions.iter().enumerate() {
@@ -360,7 +382,7 @@ impl Admin {
                 .await?;
             found.members.extend(page.members.iter().map(member));
             if !page.more || page.members.is_empty() {
-                return Ok(found);
+                return Ok((found, grown));
             }
         }
     }
@@ -504,6 +526,7 @@ impl From<&quorate_protocol::GroupPartition> for GroupPartition {
             generation: at.generation,
             aside: at.aside,
             jobs: None,
+            waits_for: Vec::new(),
         }
     }
 }

@@ -21,6 +21,7 @@ mod group_settings;
 mod group_status;
 mod group_topics;
 mod groups;
+mod growth;
 mod history;
 mod jobs;
 mod join;
@@ -57,6 +58,7 @@ pub use group_moves::{MovedPosition, ResetCounts, ResetGroup};
 pub use group_settings::{ConfigureGroup, ConfiguredGroup};
 pub use group_status::{DeadLetterSummary, GroupPause};
 pub use groups::{GroupDescription, GroupMember, GroupPartition, GroupSummary, JobCounts};
+pub use growth::OlderRecords;
 pub use history::HistoryEntry;
 pub use jobs::{Job, JobCursor, JobHolder, JobPage, JobQuery, JobState};
 pub use join::{

@@ -8,9 +8,9 @@ use futures_util::TryFutureExt;
 use quorate_net::connecting::while_receiving;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
-    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_PUBLISHERS, FEATURE_TIME, Hello, HelloAck, HelloReject, InstanceId, Kind, Limits,
-    Message, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
+    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES,
+    FEATURE_CLUSTER_ID, FEATURE_PUBLISHERS, FEATURE_TIME, Hello, HelloAck, HelloReject, InstanceId,
+    Kind, Limits, Message, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -464,6 +464,7 @@ impl Dialer {
                 | FEATURE_CLUSTER_ID
                 | FEATURE_PUBLISHERS
                 | FEATURE_TIME
+                | FEATURE_BOUNDARIES
                 | renewal,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),

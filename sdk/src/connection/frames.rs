@@ -404,6 +404,7 @@ const KNOWN: &[Kind] = &[
     Kind::GAP,
     Kind::TIME_MARK,
     Kind::COMPACTION,
+    Kind::BOUNDARY,
     Kind::END,
     Kind::READ_END,
     Kind::GROUP_JOINED,

@@ -17,6 +17,7 @@
 //! * Unless the feed is cancelled, its last item is `Done` or `Failed`.
 
 mod backlog;
+mod boundary;
 mod source;
 mod stream_end;
 
@@ -33,7 +34,7 @@ use quorate_protocol::{
     Audience, Body, BrokerId, Credit, CreditGrant, End as EndFrame, EndPosition, ErrorClass,
     ErrorCode, FrameHeader, Gap as GapFrame, GapReason as WireReason, Kind, MarkTimes, Offset,
     Progress, RecordBatch, RecordFilter, SlowPolicy, Start as WireStart, StartPosition,
-    StreamAccept, StreamOpen, StreamType, SubscribeParams, TimeMark, TopicId, Until,
+    StreamAccept, StreamOpen, StreamType, SubscribeParams, Text, TimeMark, TopicId, Until,
 };
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -79,6 +80,8 @@ pub(super) struct Feed {
     /// How long records wait for this partition if the subscription is ordered by time; zero: it is
     /// not.
     pub(super) marks_within: Duration,
+    /// The consumer group that the records are for.
+    pub(super) group: Option<Box<Text<128>>>,
     pub(super) progress: FeedProgress,
     pub(super) backlog: BacklogWatch,
     pub(super) tombstones: ExpiredTombstones,
@@ -125,6 +128,7 @@ impl Feed {
                     let broker = stream.broker;
                     let ended = self.run_stream(stream, source).await;
                     self.queue.share.close();
+                    self.forget_boundary();
                     attempts.stream_ended(since, self.progress.received > 0);
                     match ended {
                         // A follower's error says nothing about the partition, so another replica
@@ -407,10 +411,18 @@ impl Feed {
                     if source == FeedSource::Follower {
                         silence.note_progress();
                     }
-                    let taken = frame.and_then(|frame| self.take(frame, &stream.name));
+                    let taken = frame.and_then(|frame| match frame.header.kind {
+                        Kind::BOUNDARY => Ok(self.take_boundary(&frame, stream.broker)?),
+                        _ => self.take(frame, &stream.name),
+                    });
                     if let Err(ended) = taken {
                         stream.receiver.stop();
                         return ended;
+                    }
+                }
+                () = queue.passed.notified(), if self.progress.is_held => {
+                    if let Err(error) = self.pass_boundary(&mut stream.sender).await {
+                        return error.into();
                     }
                 }
                 () = &mut check, if is_watched => {
@@ -581,7 +593,7 @@ impl Feed {
             Kind::PROGRESS => {
                 let progress: Progress = frame.decode()?;
                 self.queue.committed(progress.high_watermark);
-                self.note_progress(progress.lag > 0);
+                self.note_progress(progress.lag > 0 && !self.progress.is_held);
                 Ok(())
             }
             Kind::THROTTLED => {

@@ -19,6 +19,8 @@ pub(super) struct FeedProgress {
     pub(super) received: u64,
     /// Credit granted on the current stream.
     pub(super) granted: u64,
+    /// Whether the broker holds the current stream at a boundary.
+    pub(super) is_held: bool,
 }
 
 impl Default for FeedProgress {
@@ -30,6 +32,7 @@ impl Default for FeedProgress {
             until_us: u64::MAX,
             received: 0,
             granted: 0,
+            is_held: false,
         }
     }
 }

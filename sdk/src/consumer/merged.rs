@@ -1,9 +1,10 @@
 //! The partitions of a subscription: their feeds, and the order in which their records are
 //! returned.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::config::SubscribeOptions;
 use crate::consumer::decode::BatchReader;
 use crate::consumer::feed::{BacklogWatch, Feed};
-use crate::consumer::feed_progress::FeedProgress;
+use crate::consumer::feed_progress::{FeedProgress, NEVER};
 use crate::consumer::order::{Choice, TimeOrder};
 use crate::consumer::partition_reader::{NextRecord, PartitionReader};
 use crate::consumer::prefetch::Prefetch;
@@ -26,7 +27,7 @@ use crate::consumer::time_slice::TimeSlice;
 use crate::consumer::tombstones::ExpiredTombstones;
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::position::Start;
+use crate::position::{End, Start};
 use crate::record::Record;
 use crate::runtime::any_executor::on_any_executor;
 use crate::runtime::timers::{Sleep, Timers};
@@ -108,6 +109,7 @@ impl MergedPartitions {
             when_slow: self.options.when_slow,
             counted_for: self.options.counted_for.clone(),
             marks_within: self.options.ordered_within,
+            group: None,
             progress: FeedProgress::default(),
             backlog: BacklogWatch::default(),
             tombstones: match start {
@@ -272,7 +274,43 @@ impl MergedPartitions {
         if self.is_ordered() {
             self.try_in_order().ok()
         } else {
-            self.try_in_turn()
+            let item = self.try_in_turn();
+            self.pass_boundaries();
+            item
+        }
+    }
+
+    /// Whether partitions that are added to a topic are read too.
+    pub(super) fn follows_all(&self) -> bool {
+        self.options.partitions.is_empty() && self.options.until == End::Never
+    }
+
+    /// Lets each partition go on whose parents have returned their records before its boundary.
+    #[inline]
+    fn pass_boundaries(&self) {
+        let has_held = &self.signals.has_held;
+        if !has_held.load(Ordering::Relaxed) || !has_held.swap(false, Ordering::Acquire) {
+            return;
+        }
+        let read_until = |reader: &PartitionReader| {
+            if reader.is_done() && !reader.has_failed() {
+                Some(NEVER)
+            } else {
+                reader.position()
+            }
+        };
+        let positions = self.readers.iter();
+        let positions = positions.map(|one| ((one.topic_id(), one.queue.id), read_until(one)));
+        let positions: BTreeMap<_, _> = positions.collect();
+
+        for reader in &self.readers {
+            let is_read = |parent, end| match positions.get(&(reader.topic_id(), parent)) {
+                Some(position) => *position >= Some(end),
+                None => !self.follows_all(),
+            };
+            if reader.queue.try_pass(is_read) {
+                has_held.store(true, Ordering::Relaxed);
+            }
         }
     }
 
@@ -303,6 +341,7 @@ impl MergedPartitions {
     fn try_in_order(&mut self) -> std::result::Result<Result<Record>, Option<Duration>> {
         let now = self.core.clock.monotonic();
         loop {
+            self.pass_boundaries();
             let upcoming = self.readers.iter_mut().map(PartitionReader::upcoming);
             match self.order.choose(upcoming, now) {
                 Choice::Read { index, late } => {

@@ -50,8 +50,8 @@ use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
 use crate::consumer::merged::{FollowedTopic, MergedPartitions};
 use crate::error::{Error, Result};
+use crate::position::Start;
 use crate::position::issued_positions::IssuedPosition;
-use crate::position::{End, Start};
 use crate::record::Record;
 use crate::runtime::timers::Timers;
 use crate::topology::PartitionRef;
@@ -105,15 +105,9 @@ impl Subscription {
             let start = self.start(*partition);
             self.merged.add(&self.topic, *partition, start);
         }
-        if self.follows_all() {
+        if self.merged.follows_all() {
             self.wake_at_growth(partitions.len());
         }
-    }
-
-    /// Whether the subscription is to every partition, also those that the topic gets later.
-    fn follows_all(&self) -> bool {
-        let options = &self.merged.options;
-        options.partitions.is_empty() && options.until == End::Never
     }
 
     /// Wakes the task that waits for records each time the topic gets more partitions.
@@ -132,7 +126,7 @@ impl Subscription {
     /// Subscribes to the partitions that the topic got since the last call, from their first
     /// record.
     fn follow_new_partitions(&mut self) {
-        if !self.follows_all() || self.merged.cancelled().is_none() {
+        if !self.merged.follows_all() || self.merged.cancelled().is_none() {
             return;
         }
         let topic = self.handle.core.topology.last_known(&self.topic.name);

@@ -20,7 +20,7 @@ pub(super) enum Upcoming {
     Other,
     /// Nothing was received.
     Nothing(SilentPartition),
-    /// The end was reached.
+    /// The end was reached, or a boundary.
     Ended,
 }
 

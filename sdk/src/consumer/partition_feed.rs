@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Compaction, EndPosition, Offset, PartitionId, Start as WireStart, StartPosition, TopicId, Until,
+    Compaction, EndPosition, Offset, PartitionId, Start as WireStart, StartPosition, Text, TopicId,
+    Until,
 };
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -24,6 +25,8 @@ pub(crate) struct FollowedPartition {
     pub(crate) topic: Arc<str>,
     pub(crate) topic_id: TopicId,
     pub(crate) partition: PartitionId,
+    /// The name of the member's group.
+    pub(crate) group: Text<128>,
 }
 
 /// Follows one partition until it is dropped.
@@ -51,6 +54,7 @@ impl PartitionFeed {
             topic,
             topic_id,
             partition,
+            group,
         } = followed;
         let queue = Arc::new(PartitionQueue::new(partition, signals, prefetch));
         let feed = Feed {
@@ -65,6 +69,7 @@ impl PartitionFeed {
             when_slow: WhenSlow::Pause,
             counted_for: None,
             marks_within: Duration::ZERO,
+            group: Some(Box::new(group)),
             progress: FeedProgress::default(),
             backlog: BacklogWatch::default(),
             tombstones: ExpiredTombstones::resumed(next, compaction.values_end),

@@ -213,6 +213,8 @@ impl PartitionReader {
                 Upcoming::Batch((time, self.topic_id, self.queue.id), arrived)
             }
             Some(None) => Upcoming::Other,
+            // Its records come after those of its parents.
+            None if self.queue.is_held() => Upcoming::Ended,
             None => Upcoming::Nothing(SilentPartition {
                 mark: mark.max(self.passed),
                 is_behind: self.lag() != Some(0) && self.queue.last_failure.lock().is_none(),

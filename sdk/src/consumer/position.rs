@@ -57,7 +57,7 @@ impl Position {
     #[must_use]
     pub fn of(subscription: &Subscription) -> Self {
         Self {
-            follows_all: subscription.follows_all(),
+            follows_all: subscription.merged.follows_all(),
             ..Self::new(subscription.topic.id, subscription.position())
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{HybridTime, Offset, PartitionId, RecordBatch};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::consumer::prefetch::{Prefetch, PrefetchShare};
 use crate::error::Error;
@@ -44,6 +44,8 @@ pub(crate) struct SubscriptionSignals {
     pub(super) caught_up: watch::Sender<bool>,
     /// How many subscribers the subscription counts for.
     pub(super) audience: watch::Sender<u32>,
+    /// Whether a partition may wait for its parents.
+    pub(super) has_held: AtomicBool,
 }
 
 impl Default for SubscriptionSignals {
@@ -59,6 +61,7 @@ impl SubscriptionSignals {
             waker: Mutex::default(),
             caught_up: watch::Sender::new(false),
             audience: watch::Sender::new(audience),
+            has_held: AtomicBool::new(false),
         }
     }
 
@@ -85,6 +88,8 @@ pub(super) struct PartitionQueue {
     pub(super) share: PrefetchShare,
     /// Why the last stream to the leader failed or could not be opened. None while one is open.
     pub(super) last_failure: Mutex<Option<Error>>,
+    /// Notified when the partition no longer waits for its parents.
+    pub(super) passed: Notify,
     inner: Mutex<QueueState>,
     /// Changes under that lock. A subscription passes over its quiet partitions without the lock.
     has_items: AtomicBool,
@@ -98,6 +103,8 @@ struct QueueState {
     start: Option<Offset>,
     /// Every further record is later.
     mark: HybridTime,
+    /// The partitions that must be read up to an offset before this one continues.
+    parents: Vec<(PartitionId, Offset)>,
 }
 
 impl PartitionQueue {
@@ -111,6 +118,7 @@ impl PartitionQueue {
             signals: Arc::clone(signals),
             share: prefetch.share(),
             last_failure: Mutex::default(),
+            passed: Notify::new(),
             inner: Mutex::default(),
             has_items: AtomicBool::new(false),
         }
@@ -174,6 +182,28 @@ impl PartitionQueue {
             inner.mark = inner.mark.max(time);
         }
         self.signals.wake();
+    }
+
+    /// Lets the partition wait at a boundary for these parents, or for none.
+    pub(super) fn hold(&self, parents: &[(PartitionId, Offset)]) {
+        self.inner.lock().parents = parents.to_vec();
+        self.signals.has_held.store(true, Ordering::Release);
+        self.signals.wake();
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        !self.inner.lock().parents.is_empty()
+    }
+
+    /// Ends the wait if each parent `is_read` up to its offset. Returns whether it goes on.
+    pub(super) fn try_pass(&self, is_read: impl Fn(PartitionId, Offset) -> bool) -> bool {
+        let parents = &mut self.inner.lock().parents;
+        while parents.pop_if(|(at, end)| is_read(*at, *end)).is_some() {
+            if parents.is_empty() {
+                self.passed.notify_one();
+            }
+        }
+        !parents.is_empty()
     }
 
     pub(super) fn mark(&self) -> HybridTime {

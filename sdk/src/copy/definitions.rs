@@ -9,10 +9,10 @@ use quorate_protocol::internal::levels::GROUP_OWNERS_LEVEL;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
-    GroupOwner, GroupOwners, GroupPauses, GroupSetting, GroupStatuses, ListCopies,
-    ListDefinedGroups, ListGroups, ListedCopy, MarkCopies, Offset, PauseTimes, PromoteCopy,
-    RestoreGroup, RestoreGroupOwner, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings,
-    rpc,
+    GroupOwner, GroupOwners, GroupPauses, GroupSetting, GroupStatuses, GrownTopic, Growths,
+    ListCopies, ListDefinedGroups, ListGroups, ListTopicPage, ListedCopy, MarkCopies, Offset,
+    PauseTimes, PromoteCopy, RestoreGroup, RestoreGroupOwner, RevocationText, Rpc, Text, TopicId,
+    TopicList, TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, malformed, valid};
@@ -156,6 +156,47 @@ impl Copies {
             self.change(rpc::MARK_COPIES, &request, maybe_done).await?;
         }
         Ok(())
+    }
+
+    /// The growths of the topics that have any. The cluster must have feature level 10.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub async fn growths(&self) -> Result<BTreeMap<TopicId, Growths>> {
+        let admin = Admin::new(&self.handle);
+        let (mut growths, mut after) = (BTreeMap::new(), Text::default());
+        loop {
+            let request = ListTopicPage { after };
+            let (page, _) = admin
+                .ask_with_fields(rpc::LIST_GROWN_TOPICS, &request)
+                .await?;
+            let Some(last) = page.topics.last() else {
+                return Ok(growths);
+            };
+            after = last.name.clone();
+            growths.extend(page.topics.into_iter().map(|one| (one.id, one.growths)));
+        }
+    }
+
+    /// Gives a read-only copy the growths of its source.
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// This client is no administrator, or the cluster has not reached feature level 10.
+    pub async fn restore_growths(&self, name: &str, id: TopicId, growths: Growths) -> Result<()> {
+        let request = GrownTopic {
+            name: valid(name)?.to_text(),
+            id,
+            growths,
+        };
+        let maybe_done = format!("the copy `{name}` may have got its boundaries");
+        let changed = self
+            .change(rpc::RESTORE_GROWTHS, &request, maybe_done)
+            .await;
+        changed.map(drop).map_err(|error| error.in_topic(name))
     }
 
     /// The copies after a name, at least up to `last`.

@@ -46,6 +46,8 @@ use crate::topology::Topology;
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_millis(300);
 /// How long the other broker may take.
 pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(1);
+/// How long a refused batch waits for the report that its topic has grown.
+const GROWTH_WAIT: Duration = Duration::from_millis(200);
 
 /// Lookups of keys at a time at one broker, which limits the requests of a connection. More than
 /// `SAME_CALLS_MAX`, so that one partition that does not answer leaves room for the others.
@@ -506,6 +508,17 @@ impl Core {
     pub(crate) async fn topic_now(&self, name: &str, create: bool) -> Result<Arc<TopicInfo>> {
         self.topology.mark_stale(name, self.topology.version());
         self.topic(name, create).await
+    }
+
+    /// Waits a short time for a topic to have more than `count` partitions, after a batch was
+    /// refused at a boundary.
+    pub(crate) async fn await_growth(&self, name: &str, id: TopicId, count: usize) {
+        let seen = self.topology.version();
+        let growing = self.topology.more_partitions(name, id, count);
+        if self.executor.timeout(GROWTH_WAIT, growing).await.is_err() {
+            // The broker that reports changes may be behind.
+            self.topology.mark_stale(name, seen);
+        }
     }
 
     /// The topic, if it still has this id. `what` names the value that the id came with, such as

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quorate_protocol::{
     Announce, Assign, AssignDetails, Backoffs, BrokerId, Compaction, ErrorCode, GroupOrder,
     GroupSettings, Inherited, MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects,
-    Term, TopicPatterns,
+    Term, Text, TopicPatterns,
 };
 use tokio::sync::watch;
 
@@ -346,6 +346,7 @@ impl Assigned {
             topic: Arc::clone(topic),
             topic_id,
             partition,
+            group: Text::clipped(&self.name),
         };
         PartitionFeed::start(
             &self.core,

@@ -49,6 +49,7 @@ impl Condition {
             },
             Self::Newest(newest) => PublishHeader {
                 flags: PublishHeader::EXPECT_NEWEST,
+                partitions: 0,
                 expect_offset: Some(newest.unwrap_or(PublishHeader::NO_RECORD)),
                 ..header
             },

@@ -15,6 +15,7 @@ use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batcher::{PushError, PushOptions};
 use crate::producer::delivery::end_with_result;
 use crate::producer::shared::{Shared, push_error};
+use crate::producer::split::{SplitRule, split};
 use crate::producer::{Delivery, Producer};
 use crate::record::Receipt;
 use crate::record::level::AckLevel;
@@ -24,6 +25,10 @@ use crate::telemetry::is_traced;
 struct AtomicBatch {
     builder: BatchBuilder,
     partition: u32,
+    /// The number of partitions among which it was chosen.
+    partitions: u32,
+    /// Whether a message names it.
+    is_named: bool,
     condition: Option<Condition>,
 }
 
@@ -132,11 +137,18 @@ impl Producer {
             condition: batch.condition,
             ..self.push_options(shared.timeout)
         };
-        let lane = shared.lane(batch.partition)?;
+
+        let stable = shared.context.routing.without_switch();
+        let partition = batch.current_partition(shared)?;
+        let lane = shared.lanes.get_or_open(partition)?;
         let state = lane
             .push_atomic(batch.builder, options)
             .map_err(push_error)?;
-        shared.end_turn(batch.partition, options.wall_us);
+        if batch.is_named {
+            state.set_named((0..count).map(|index| index..=index).collect());
+        }
+        drop(stable);
+        shared.end_turn(partition, options.wall_us);
 
         let deliveries = (0..count).map(|index| Delivery::new(Arc::clone(&state), index));
         Ok(deliveries.collect())
@@ -144,6 +156,22 @@ impl Producer {
 }
 
 impl AtomicBatch {
+    /// The topic may have grown while the batch was built, or has waited for space.
+    fn current_partition(&self, shared: &Shared) -> Result<u32> {
+        if self.partitions == shared.chooser().partitions() {
+            return Ok(self.partition);
+        }
+        let rule = SplitRule {
+            chooser: shared.chooser(),
+            partition: self.partition,
+            is_named: &|_| self.is_named,
+            is_atomic: true,
+            has_condition: self.condition.is_some(),
+        };
+        let whole = split(&self.builder, &rule)?.pop();
+        Ok(whole.map_or(self.partition, |whole| whole.partition))
+    }
+
     fn build<M: Borrow<Message>>(
         shared: &Shared,
         messages: impl IntoIterator<Item = M>,
@@ -155,10 +183,16 @@ impl AtomicBatch {
         let mut ids = HashSet::new();
         let mut first: Option<(M, u32)> = None;
         let mut required: Option<u32> = None;
+        let partitions = shared.chooser().partitions();
+        let mut is_named = false;
         for item in messages {
             let message: &Message = item.borrow();
-            let (partition, _) = message.with_ref(|message| shared.check(message))?;
-            if shared.chooser.is_determined(message) {
+            let partition = message.with_ref(|message| {
+                shared.check_content(message)?;
+                shared.chooser().choose(message, partitions)
+            })?;
+            is_named |= message.partition.is_some();
+            if shared.chooser().is_determined(message) {
                 let earlier = *required.get_or_insert(partition);
                 if earlier != partition {
                     let problem = format!("spans the partitions {earlier} and {partition}");
@@ -217,6 +251,8 @@ impl AtomicBatch {
         Ok(Self {
             builder,
             partition: required.unwrap_or(chosen),
+            partitions,
+            is_named,
             condition: first.condition,
         })
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
-use quorate_protocol::{ErrorCode, HybridTime, Offset, PartitionId, Term};
+use quorate_protocol::{ErrorCode, HybridTime, KnownRecord, Offset, PartitionId, Term};
 
 use crate::error::{Error, Result};
 use crate::producer::failures::{BatchCallers, BatchFailure};
@@ -169,9 +169,9 @@ struct BatchProgress {
     messages: u32,
     /// The tags of the messages, up to the last message with a tag.
     tags: Vec<Option<NonZeroU64>>,
-    /// Records that were removed because the log has an earlier copy: the index at which each was
-    /// sent, and the offset of the copy. Sorted.
-    known: Vec<(u32, Offset)>,
+    /// Records that were removed because the topic has an earlier copy, each with the index at
+    /// which it was sent. Sorted.
+    known: Vec<KnownRecord>,
     /// What the acknowledgement of those copies promises.
     known_level: Option<AckLevel>,
     wakers: Vec<Option<Waker>>,
@@ -181,9 +181,72 @@ struct BatchProgress {
     reported: Vec<RangeInclusive<u32>>,
     /// The spans of the messages without a result, each with the index of its message.
     spans: Vec<(u32, ClientSpan)>,
+    /// The messages that name their partition, ascending.
+    named: Vec<RangeInclusive<u32>>,
+    /// The batches that its messages have moved to, each with their ascending indexes in this one.
+    /// This batch is locked before those.
+    moved: Vec<(Vec<u32>, Arc<BatchState>)>,
+    /// The batch that its messages have moved from.
+    origin: Weak<BatchState>,
 }
 
+/// Stands for all messages of a batch.
+pub(super) const WHOLE_BATCH: u32 = u32::MAX;
+
 impl BatchProgress {
+    /// The index at which a record was sent, before the known records were removed.
+    fn first_index(&self, index: u32) -> u32 {
+        let known = self.known.iter();
+        known.fold(index, |first, removed| {
+            first + u32::from(removed.index <= first)
+        })
+    }
+
+    fn is_named(&self, index: u32) -> bool {
+        let at = self.named.partition_point(|named| *named.end() < index);
+        self.named
+            .get(at)
+            .is_some_and(|named| named.contains(&index))
+    }
+
+    /// The batch that a message has moved to, and its index there.
+    #[inline]
+    fn moved_to(&self, index: u32) -> Option<(&BatchState, u32)> {
+        self.moved.iter().find_map(|(indexes, state)| {
+            let at = indexes.binary_search(&index).ok()?;
+            Some((&**state, u32::try_from(at).ok()?))
+        })
+    }
+
+    /// What a batch of these messages takes over.
+    fn take_part(&mut self, indexes: &[u32]) -> Self {
+        let mut part = Self {
+            callers: self.callers.clone(),
+            ..Self::default()
+        };
+        for (at, index) in (0..).zip(indexes) {
+            part.messages += 1;
+            if let Some(tag) = self.tags.get_mut(*index as usize).and_then(Option::take) {
+                part.tags.resize(at as usize, None);
+                part.tags.push(Some(tag));
+            }
+            if self.is_named(*index) {
+                part.named.push(at..=at);
+            }
+            if self.reported.iter().any(|range| range.contains(index)) {
+                part.reported.push(at..=at);
+            }
+        }
+
+        for (index, span) in std::mem::take(&mut self.spans) {
+            match indexes.binary_search(&index).map(u32::try_from) {
+                Ok(Ok(at)) => part.spans.push((at, span)),
+                _ => self.spans.push((index, span)),
+            }
+        }
+        part
+    }
+
     fn count_reported(&mut self) {
         if let Some(failure) = &mut self.failure {
             for index in self.reported.drain(..).flatten() {
@@ -227,6 +290,9 @@ impl BatchState {
     /// Counts an earlier or later failure of these messages as read.
     pub(super) fn mark_reported(&self, indexes: RangeInclusive<u32>) {
         let mut progress = self.progress.lock();
+        for (state, at) in indexes.clone().filter_map(|index| progress.moved_to(index)) {
+            state.mark_reported(at..=at);
+        }
         progress.reported.push(indexes);
         progress.count_reported();
     }
@@ -238,7 +304,7 @@ impl BatchState {
             settled => settled,
         };
 
-        let (wakers, tags) = {
+        let (wakers, tags, origin) = {
             let mut progress = self.progress.lock();
             if progress.settled.is_some() {
                 return;
@@ -249,11 +315,15 @@ impl BatchState {
             let rest = u64::from(progress.messages).saturating_sub(progress.known.len() as u64);
             self.destination.answered.fetch_add(rest, Ordering::Relaxed);
             let wakers = std::mem::take(&mut progress.wakers);
-            (wakers, std::mem::take(&mut progress.tags))
+            let origin = progress.origin.upgrade();
+            (wakers, std::mem::take(&mut progress.tags), origin)
         };
 
         let destination = &self.destination;
         wakers.into_iter().flatten().for_each(Waker::wake);
+        if let Some(origin) = origin {
+            origin.wake_deliveries();
+        }
         if !tags.is_empty()
             && let Some(sink) = destination.sink.as_ref().and_then(Weak::upgrade)
         {
@@ -263,13 +333,16 @@ impl BatchState {
     }
 
     /// Removes records that are committed already, at this level. `known` has their indexes in the
-    /// batch as it is now, ascending, and the offsets of the copies.
-    pub(super) fn remove_known(&self, known: &[(u32, Offset)], level: AckLevel) {
+    /// batch as it is now, ascending.
+    pub(super) fn remove_known(&self, known: &[KnownRecord], level: AckLevel) {
         let mut progress = self.progress.lock();
         progress.known_level = Some(level);
         let known: Vec<_> = known
             .iter()
-            .map(|(index, offset)| (first_index(&progress.known, *index), *offset))
+            .map(|record| KnownRecord {
+                index: progress.first_index(record.index),
+                ..*record
+            })
             .collect();
         if progress.settled.is_none() {
             self.destination
@@ -279,21 +352,83 @@ impl BatchState {
         progress.known.extend(known);
         progress.known.sort_unstable();
         self.end_spans(&mut progress);
-
-        // The slots stay: each delivery that continues waiting uses its own again.
-        let wakers: Vec<_> = progress
-            .wakers
-            .iter_mut()
-            .filter_map(Option::take)
-            .collect();
         drop(progress);
+        self.wake_deliveries();
+    }
+
+    /// Wakes the deliveries of this batch, and of those that its messages have moved from.
+    fn wake_deliveries(&self) {
+        let mut progress = self.progress.lock();
+        // The slots stay: each delivery that continues waiting uses its own again.
+        let wakers = progress.wakers.iter_mut().filter_map(Option::take);
+        let wakers: Vec<_> = wakers.collect();
+        let origin = progress.origin.upgrade();
+        drop(progress);
+
         wakers.into_iter().for_each(Waker::wake);
+        if let Some(origin) = origin {
+            origin.wake_deliveries();
+        }
+    }
+
+    /// Notes which messages name their partition.
+    pub(super) fn set_named(&self, named: Vec<RangeInclusive<u32>>) {
+        self.progress.lock().named = named;
+    }
+
+    /// Whether a message names its partition. `index` is that in the batch as it is now.
+    pub(super) fn is_named(&self, index: u32) -> bool {
+        let progress = self.progress.lock();
+        progress.is_named(progress.first_index(index))
+    }
+
+    /// Makes a new batch of some messages, from which their deliveries then read their results.
+    /// `indexes` are those in the batch as it is now. [`Self::finish_move`] must follow.
+    pub(super) fn split_off(self: &Arc<Self>, indexes: &[u32], to: &Arc<Destination>) -> Arc<Self> {
+        let mut progress = self.progress.lock();
+        let indexes: Vec<_> = indexes.iter().map(|at| progress.first_index(*at)).collect();
+        let state = Arc::new(Self {
+            destination: Arc::clone(to),
+            progress: Mutex::new(BatchProgress {
+                origin: Arc::downgrade(self),
+                ..progress.take_part(&indexes)
+            }),
+        });
+
+        let answered = &self.destination.answered;
+        answered.fetch_add(indexes.len() as u64, Ordering::Relaxed);
+        progress.moved.push((indexes, Arc::clone(&state)));
+        state
+    }
+
+    /// Reports the messages that have not moved, which are those that the topic had already.
+    pub(super) fn finish_move(&self) {
+        let mut progress = self.progress.lock();
+        let indexes: Vec<_> = progress.known.iter().map(|record| record.index).collect();
+        let known = (0..).zip(&progress.known);
+        let known = known.map(|(index, record)| KnownRecord { index, ..*record });
+        let rest = BatchProgress {
+            known: known.collect(),
+            known_level: progress.known_level,
+            ..progress.take_part(&indexes)
+        };
+        drop(progress);
+
+        let rest = Arc::new(Self {
+            destination: Arc::clone(&self.destination),
+            progress: Mutex::new(rest),
+        });
+        rest.settle(Settled::Known);
     }
 
     /// Ends the span when its message has a result, whether or not a delivery waits for that.
     #[cold]
     pub(super) fn add_span(&self, index: u32, span: ClientSpan) {
-        self.end_or_keep(&mut self.progress.lock(), index, span);
+        let mut progress = self.progress.lock();
+        match progress.moved_to(index) {
+            Some((state, index)) => state.add_span(index, span),
+            None => self.end_or_keep(&mut progress, index, span),
+        }
     }
 
     /// Runs under the lock, so that a program which has read a result can export its span and exit.
@@ -361,6 +496,9 @@ impl BatchState {
 
     #[inline]
     fn read(&self, progress: &mut BatchProgress, index: u32) -> Option<Result<Receipt>> {
+        if let Some((state, index)) = progress.moved_to(index) {
+            return state.receipt_of(index);
+        }
         let result = self.receipt(progress, index);
         if matches!(result, Some(Err(_)))
             && index < progress.messages
@@ -372,9 +510,19 @@ impl BatchState {
     }
 
     fn receipt(&self, progress: &BatchProgress, index: u32) -> Option<Result<Receipt>> {
+        if let Some((state, index)) = progress.moved_to(index) {
+            return state.peek(index);
+        }
+        if index == WHOLE_BATCH && !progress.moved.is_empty() {
+            let mut results = progress.moved.iter().map(|(_, state)| state.peek(index));
+            let is_acked = |result: &Option<Result<_>>| matches!(result, Some(Ok(_)));
+            let first = results.next()?;
+            return results.fold(first, |one, next| if is_acked(&one) { next } else { one });
+        }
+
         let known = progress
             .known
-            .binary_search_by_key(&index, |(index, _)| *index);
+            .binary_search_by_key(&index, |record| record.index);
         let blank = || Receipt {
             topic: Arc::clone(&self.destination.topic),
             partition: self.destination.partition,
@@ -386,9 +534,10 @@ impl BatchState {
         };
         let removed_before = match known {
             Ok(at) => {
-                let (_, offset) = *progress.known.get(at)?;
+                let copy = progress.known.get(at)?;
                 return Some(Ok(Receipt {
-                    offset: Some(offset),
+                    partition: copy.partition.unwrap_or(self.destination.partition),
+                    offset: Some(copy.offset),
                     level: progress.known_level?,
                     duplicate: true,
                     ..blank()
@@ -418,15 +567,4 @@ impl BatchState {
             Settled::Failed(error) => Err(error.clone()),
         })
     }
-}
-
-/// The index at which a record was sent, before `known` records were removed.
-fn first_index(known: &[(u32, Offset)], index: u32) -> u32 {
-    let mut first = index;
-    for (removed, _) in known {
-        if *removed <= first {
-            first += 1;
-        }
-    }
-    first
 }

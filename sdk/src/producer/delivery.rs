@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use crate::error::{Error, Result};
 use crate::message::Message;
-use crate::producer::batch_state::{BatchState, Destination, Settled};
+use crate::producer::batch_state::{BatchState, Destination, Settled, WHOLE_BATCH};
 use crate::producer::failures::{BatchCallers, BatchFailure};
 use crate::record::Receipt;
 use crate::telemetry::{ClientSpan, Ending};
@@ -78,7 +78,7 @@ impl Delivery {
     /// receipts earlier. Its index is past the last message, so the offset in its receipt has no
     /// meaning.
     pub(super) fn batch_delivery(&self) -> Self {
-        Self::new(Arc::clone(&self.state), u32::MAX)
+        Self::new(Arc::clone(&self.state), WHOLE_BATCH)
     }
 
     /// For a call that fails without the result of this message. It has told the application, so a
@@ -155,7 +155,7 @@ mod tests {
     use std::task::Waker;
 
     use parking_lot::Mutex;
-    use quorate_protocol::{HybridTime, Offset, PartitionId, Term};
+    use quorate_protocol::{HybridTime, KnownRecord, Offset, PartitionId, Term};
 
     use super::*;
     use crate::producer::batch_state::{BatchReport, ReportSink};
@@ -164,6 +164,10 @@ mod tests {
     fn state() -> Arc<BatchState> {
         let orders = Destination::new(Arc::from("orders"), PartitionId::new(1), None);
         BatchState::new(&orders)
+    }
+
+    fn known(index: u32, offset: u64) -> KnownRecord {
+        KnownRecord::from_wire((index, Offset::new(offset)))
     }
 
     fn acked(base: u64) -> Settled {
@@ -197,10 +201,10 @@ mod tests {
     fn known_records_keep_offsets_and_others_stay_gapless() {
         let state = state();
         let level = AckLevel::Quorum;
-        state.remove_known(&[(1, Offset::new(5)), (3, Offset::new(9))], level);
+        state.remove_known(&[known(1, 5), known(3, 9)], level);
         assert_eq!(offset(&state, 1), Some(5));
         // Of the remaining records 0 2 4 5, the second one (sent at index 2) is known too.
-        state.remove_known(&[(1, Offset::new(7))], level);
+        state.remove_known(&[known(1, 7)], level);
         state.settle(acked(100));
         let offsets: Vec<_> = (0..6).map(|index| offset(&state, index).unwrap()).collect();
         assert_eq!(offsets, [100, 5, 7, 9, 101, 102]);
@@ -288,8 +292,8 @@ mod tests {
     #[test]
     fn batch_has_no_result_while_only_known_records_have_one() {
         let state = state();
-        let known = [(0, Offset::new(5)), (2, Offset::new(7))];
-        state.remove_known(&known, AckLevel::Quorum);
+        let copies = [known(0, 5), known(2, 7)];
+        state.remove_known(&copies, AckLevel::Quorum);
         let first = Delivery::new(Arc::clone(&state), 0);
         assert!(first.try_receipt().is_some());
         assert!(first.batch_delivery().try_receipt().is_none());
@@ -303,7 +307,7 @@ mod tests {
         let (_known, _) = polled(&state, 0);
         let (mut first, first_woken) = polled(&state, 1);
         let (mut second, second_woken) = polled(&state, 2);
-        state.remove_known(&[(0, Offset::new(5))], AckLevel::Quorum);
+        state.remove_known(&[known(0, 5)], AckLevel::Quorum);
         poll(&mut first, &first_woken);
         poll(&mut second, &second_woken);
         drop(first);

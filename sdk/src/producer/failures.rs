@@ -22,7 +22,7 @@ use crate::runtime::exit::{ExitLosses, UnconfirmedWork};
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The callers whose messages are in one batch. A single one needs no allocation.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct BatchCallers {
     last: Option<CallerId>,
     earlier: Vec<CallerId>,

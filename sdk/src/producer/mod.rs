@@ -1,6 +1,7 @@
 //! Publishing: messages are numbered, batched, sent, and kept until they are answered.
 //!
-//! Invariant: per producer and partition, offsets follow the order of `send`, through retries.
+//! Invariant: per producer and partition, offsets follow the order of `send`, through retries. The
+//! messages of a key also keep that order when the topic gets more partitions.
 
 mod atomic;
 mod batch_state;
@@ -11,6 +12,7 @@ mod delivery;
 mod failures;
 mod kept;
 mod lane;
+mod lanes;
 mod message_limit;
 mod opening;
 mod partitioner;
@@ -19,9 +21,12 @@ mod precheck;
 mod publish;
 mod rebuild;
 mod registry;
+mod rerouting;
+mod routing;
 mod send_all;
 mod sender;
 mod shared;
+mod split;
 mod stream;
 mod takeover;
 mod unaccepted;
@@ -144,7 +149,7 @@ impl Producer {
     /// partitions.
     #[must_use]
     pub fn partition_of(&self, key: impl AsRef<[u8]>) -> PartitionId {
-        PartitionId::new(self.shared.chooser.hashed(key.as_ref()))
+        PartitionId::new(self.shared.chooser().hashed(key.as_ref()))
     }
 
     /// The name of the topic.
@@ -313,7 +318,7 @@ impl Producer {
         let (span, context) = ClientSpan::send_ref(&shared.topic, message, &shared.context.core);
 
         let sending = async {
-            let (_, cost) = context.apply(message, |message| shared.check(message))?;
+            let cost = context.apply(message, |message| shared.check(message))?;
             let reservation = shared.context.budget.reserve(cost).await?;
             let options = PushOptions {
                 tag,
@@ -331,7 +336,7 @@ impl Producer {
     /// How many accepted messages have no result yet.
     #[must_use]
     pub fn in_flight(&self) -> u64 {
-        self.shared.lanes().map(|lane| lane.in_flight()).sum()
+        self.shared.lanes.iter().map(|lane| lane.in_flight()).sum()
     }
 
     /// Sends unfinished batches now, and waits until every message accepted before this call has a

@@ -69,7 +69,8 @@ async fn open_with_batch(
     let (mut sender, receiver) = opened.inspect_err(|_| lane.window.lock().take_back_first())?;
 
     // A broker that has refused the stream also stops it. Its answer has the reason.
-    let sent = sender.send_pieces(&mut publish_frame(lane, batch)).await;
+    let mut pieces = publish_frame(lane, batch, link.knows_boundaries);
+    let sent = sender.send_pieces(&mut pieces).await;
     match link.answer(slot, sender, receiver).await? {
         StreamAnswer::Accepted(stream) => {
             sent?;

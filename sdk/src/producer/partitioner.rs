@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_protocol::internal::micros;
-use quorate_protocol::partition_of_key;
+use quorate_protocol::{MessageId, partition_of_key};
 
 use crate::config::Partitioner;
 use crate::error::{Error, Result};
@@ -75,17 +75,15 @@ impl PartitionChooser {
         self.partitions.fetch_max(partitions, Ordering::Relaxed);
     }
 
-    pub(super) fn choose(&self, message: &MessageRef<'_>) -> Result<u32> {
+    /// The partition of a message among `count`, which is or was [`Self::partitions`].
+    pub(super) fn choose(&self, message: &MessageRef<'_>, count: u32) -> Result<u32> {
         if self.compacted
             && let Some(key) = message.key
-            && message
-                .partition
-                .is_none_or(|named| named < self.partitions())
+            && message.partition.is_none_or(|named| named < count)
         {
-            return required_partition(self.hashed(key), message.partition);
+            return required_partition(partition_of_key(key, count), message.partition);
         }
         if let Some(partition) = message.partition {
-            let count = self.partitions();
             if partition < count {
                 return Ok(partition);
             }
@@ -94,14 +92,27 @@ impl PartitionChooser {
                 format!("there is no partition {partition}; the topic has {count}"),
             ));
         }
-        if self.partitions() == 1 {
+        if count == 1 {
             return Ok(0);
         }
-        Ok(match (self.kind, message.key, message.id) {
-            (Partitioner::Hash, Some(key), _) => self.hashed(key),
-            (Partitioner::Hash, None, Some(id)) => self.hashed(&id.get().to_be_bytes()),
-            _ => self.current.load(Ordering::Relaxed),
-        })
+        let required = self.required_among(count, message.key, message.id);
+        Ok(required.unwrap_or_else(|| self.current.load(Ordering::Relaxed)))
+    }
+
+    /// The partition that a key or an id demands, for a message that names none.
+    pub(super) fn required(&self, key: Option<&[u8]>, id: Option<MessageId>) -> Option<u32> {
+        self.required_among(self.partitions(), key, id)
+    }
+
+    #[inline]
+    fn required_among(&self, count: u32, key: Option<&[u8]>, id: Option<MessageId>) -> Option<u32> {
+        match (self.kind, key, id) {
+            (Partitioner::Hash, Some(key), _) => Some(partition_of_key(key, count)),
+            (Partitioner::Hash, None, Some(id)) => {
+                Some(partition_of_key(&id.get().to_be_bytes(), count))
+            }
+            _ => None,
+        }
     }
 
     /// Whether the application can know the partition of a message.
@@ -173,12 +184,10 @@ fn required_partition(own: u32, named: Option<u32>) -> Result<u32> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::MessageId;
-
     use super::*;
 
     fn choose(chooser: &PartitionChooser, message: &Message) -> Result<u32> {
-        message.with_ref(|message| chooser.choose(message))
+        message.with_ref(|message| chooser.choose(message, chooser.partitions()))
     }
 
     #[test]

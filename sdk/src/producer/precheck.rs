@@ -18,7 +18,7 @@ impl Producer {
     pub async fn check_durable(&self, messages: &[Message]) -> Result<()> {
         let shared = &*self.shared;
         let (core, topic_id) = (&shared.context.core, shared.context.topic_id);
-        if let Some(topic) = shared.known_topic() {
+        if let Some(topic) = shared.lanes.known_topic() {
             shared.message_limit.update(&topic.settings);
         }
         if check_all(shared, messages).is_ok() {

@@ -3,13 +3,11 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_protocol::{
-    BATCH_HEADER_LEN, BatchBuilder, BatchIdentity, Codec, DraftBatch, MessageId, RecordDraft,
-    decompress, records,
+    BatchBuilder, BatchError, BatchIdentity, Codec, DraftBatch, ProducerEpoch, ProducerId,
+    RecordDraft, Sequence, decompress, records,
 };
 
 use crate::error::{Error, Result};
-
-const MESSAGE_ID_LEN: usize = 16;
 
 /// Returns a batch of the same records under `identity`, without those whose indexes are in `drop`
 /// (ascending), and how many records it has. None if no record is left.
@@ -18,39 +16,63 @@ pub(super) fn rebuild(
     identity: BatchIdentity,
     drop: &[u32],
 ) -> Result<Option<(Bytes, u32)>> {
-    let broken = |error: quorate_protocol::BatchError| Error::invalid(error.to_string());
-    let draft = DraftBatch::parse(BytesMut::from(batch.as_ref())).map_err(broken)?;
-    let attributes = draft.attributes();
-    let count = draft.record_count();
-    let ids: Vec<MessageId> = draft.message_ids().collect();
-    let payload = batch.slice((BATCH_HEADER_LEN + ids.len() * MESSAGE_ID_LEN).min(batch.len())..);
-    let plain = decompress(payload, attributes.codec, draft.uncompressed_len()).map_err(broken)?;
-
-    let mut builder = BatchBuilder::new(BATCH_HEADER_LEN + plain.len());
-    let mut ids = ids.into_iter();
-    for (index, record) in (0..).zip(records(&plain, count, draft.base_timestamp_us())) {
-        let record = record.map_err(broken)?;
-        let id = ids.next();
-        if drop.binary_search(&index).is_ok() {
-            continue;
-        }
-        let headers: Vec<_> = record.headers().collect();
-        builder
-            .push(&RecordDraft {
-                key: record.key,
-                value: record.value,
-                headers: &headers,
-                timestamp_us: record.timestamp_us,
-                id,
-            })
-            .map_err(broken)?;
-    }
+    let mut builder = BatchBuilder::new(batch.len());
+    let codec = for_each_record(batch, |index, record| match drop.binary_search(&index) {
+        Ok(_) => Ok(()),
+        Err(_) => append(&mut builder, record),
+    })?;
     if builder.is_empty() {
         return Ok(None);
     }
     let left = builder.record_count();
-    let rebuilt = finish(builder, identity, attributes.codec);
-    Ok(Some((rebuilt, left)))
+    Ok(Some((finish(builder, identity, codec), left)))
+}
+
+/// Calls `visit` with each record of a batch and its index. Returns how they were compressed.
+pub(super) fn for_each_record(
+    batch: &Bytes,
+    mut visit: impl FnMut(u32, &RecordDraft<'_>) -> Result<()>,
+) -> Result<Codec> {
+    let draft = DraftBatch::parse(BytesMut::from(batch.as_ref())).map_err(broken)?;
+    let codec = draft.attributes().codec;
+    let payload = Bytes::copy_from_slice(draft.payload());
+    let plain = decompress(payload, codec, draft.uncompressed_len()).map_err(broken)?;
+
+    let mut ids = draft.message_ids();
+    let all = records(&plain, draft.record_count(), draft.base_timestamp_us());
+    for (index, record) in (0..).zip(all) {
+        let record = record.map_err(broken)?;
+        let headers: Vec<_> = record.headers().collect();
+        let record = RecordDraft {
+            key: record.key,
+            value: record.value,
+            headers: &headers,
+            timestamp_us: record.timestamp_us,
+            id: ids.next(),
+        };
+        visit(index, &record)?;
+    }
+    Ok(codec)
+}
+
+/// Appends a record that another batch has held.
+pub(super) fn append(builder: &mut BatchBuilder, record: &RecordDraft<'_>) -> Result<()> {
+    builder.push(record).map(drop).map_err(broken)
+}
+
+/// The records of an unfinished batch, for [`for_each_record`].
+pub(super) fn bytes_of(builder: &BatchBuilder) -> Bytes {
+    let unused = BatchIdentity {
+        producer_id: ProducerId::new(1),
+        epoch: ProducerEpoch::new(0),
+        base_sequence: Sequence::ZERO,
+        topic_hash: 0,
+    };
+    finish(builder.clone(), unused, Codec::NONE)
+}
+
+fn broken(error: BatchError) -> Error {
+    Error::invalid(error.to_string())
 }
 
 /// Completes a batch and compresses it with `codec`.
@@ -64,7 +86,7 @@ fn finish(builder: BatchBuilder, identity: BatchIdentity, codec: Codec) -> Bytes
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::{ProducerEpoch, ProducerId, Sequence};
+    use quorate_protocol::MessageId;
 
     use super::*;
 

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 
 use crate::core::Core;
 use crate::producer::kept::KeptProducers;
-use crate::producer::shared::{LaneRegistry, Shared};
+use crate::producer::lanes::LaneRegistry;
+use crate::producer::shared::Shared;
 use crate::producer::unaccepted::Unaccepted;
 use crate::record::level::AckLevel;
 use crate::runtime::exit::UnconfirmedWork;
@@ -70,7 +71,7 @@ impl ProducerRegistry {
     }
 
     pub(super) fn keep(&mut self, key: KeptKey, producer: &Arc<Shared>) {
-        let partitions = producer.chooser.partitions();
+        let partitions = producer.chooser().partitions();
         self.kept.insert(key, Arc::clone(producer), partitions);
     }
 

@@ -1,34 +1,26 @@
 //! The state that all clones of a producer share: its settings, and one lane per partition.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use quorate_protocol::{
-    COMPACTED_KEY_BYTES_MAX, ErrorCode, PartitionId, ProducerGranted, TopicInfo,
-};
+use quorate_protocol::{COMPACTED_KEY_BYTES_MAX, ErrorCode, PartitionId};
 use tokio_util::sync::DropGuard;
 
 use crate::caller::CallerId;
 use crate::error::{Error, Result};
 use crate::message::times::{Present, with_durations_resolved};
 use crate::message::{Condition, Message, MessageRef};
-use crate::producer::batch_state::Destination;
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
-use crate::producer::failures::{BatchCallers, BatchFailure, FailureTotals};
-use crate::producer::lane::{Lane, LaneContext};
+use crate::producer::failures::{BatchCallers, BatchFailure};
+use crate::producer::lane::LaneContext;
+use crate::producer::lanes::Lanes;
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::{PartitionChooser, TurnRank};
 use crate::producer::registry::ProducerOwner;
-use crate::producer::sender;
-use crate::producer::sender::SenderGuard;
-use crate::runtime::weak_list::WeakList;
 use crate::telemetry::ClientSpan;
 use crate::topology::{PartitionRef, Topology};
 
-/// The maximum number of partitions of a topic.
-const PARTITIONS_MAX: usize = 1_024;
 /// After this many bytes `send` yields, so that the tasks that send batches can run.
 const YIELD_AFTER_BYTES: usize = 64 << 10;
 
@@ -36,33 +28,39 @@ const YIELD_AFTER_BYTES: usize = 64 << 10;
 pub(crate) struct Shared {
     pub(super) context: LaneContext,
     pub(super) topic: Arc<str>,
-    pub(super) identity: ProducerGranted,
-    /// One per partition that the topic had at first, opened with its first message.
-    pub(super) lanes: Box<[OnceLock<Arc<Lane>>]>,
-    /// The lanes for partitions that were added later.
-    pub(super) later_lanes: OnceLock<Box<[OnceLock<Arc<Lane>>]>>,
+    pub(super) lanes: Arc<Lanes>,
     /// Ends the task that follows the changes of the topic.
     pub(super) _following: DropGuard,
-    /// Every lane of the client's producers.
-    pub(super) all_lanes: Arc<LaneRegistry>,
-    pub(super) chooser: PartitionChooser,
     pub(super) timeout: Option<Duration>,
     pub(super) message_limit: MessageLimit,
     pub(super) bytes_since_yield: AtomicUsize,
     /// The cost of the message that a dropped `send_all` has left, until the buffers have had space
     /// for it.
     pub(super) overdraft: AtomicUsize,
-    pub(super) closed: AtomicBool,
     /// The client's handle: a client lives as long as the producers that an application holds.
     pub(super) client: Option<Arc<dyn ProducerOwner>>,
 }
 
 impl Shared {
-    /// The partition that the message goes to, and how much of the budget it takes.
+    #[inline]
+    pub(super) fn chooser(&self) -> &PartitionChooser {
+        &self.context.routing.chooser
+    }
+
+    /// Refuses a message that can never be sent. Returns how much of the budget it takes.
+    #[inline]
+    pub(super) fn check(&self, message: &MessageRef<'_>) -> Result<usize> {
+        let cost = self.check_content(message)?;
+        let chooser = self.chooser();
+        chooser.choose(message, chooser.partitions())?;
+        Ok(cost)
+    }
+
+    /// Like [`Self::check`], but for the partition.
     ///
     /// A broker refuses a whole batch, so each of its rules for one message is checked here too.
     #[inline]
-    pub(super) fn check(&self, message: &MessageRef<'_>) -> Result<(u32, usize)> {
+    pub(super) fn check_content(&self, message: &MessageRef<'_>) -> Result<usize> {
         let cost = message.cost();
         self.check_cost(cost)?;
         if let Some(delay) = message.check(|| self.context.core.cluster_clock.micros())? {
@@ -71,13 +69,13 @@ impl Shared {
         if self.context.compacted {
             self.check_key(message.key)?;
         }
-        Ok((self.chooser.choose(message)?, cost))
+        Ok(cost)
     }
 
     /// Refuses a message that retention would remove before a work queue delivers it.
     fn check_delay(&self, delay: Duration) -> Result<()> {
         // The retention time of a compacted topic applies only to tombstones.
-        let Some(topic) = self.known_topic().filter(|_| !self.context.compacted) else {
+        let Some(topic) = self.lanes.known_topic().filter(|_| !self.context.compacted) else {
             return Ok(());
         };
         let retention = Duration::from_millis(topic.settings.retention_time_ms);
@@ -101,7 +99,7 @@ impl Shared {
         };
         // A new topic of this name may need no key. The broker reports that the old one is deleted,
         // after which a cached producer is replaced.
-        if self.known_topic().is_none() {
+        if self.lanes.known_topic().is_none() {
             return Ok(());
         }
         Err(Error::invalid(format!(
@@ -109,12 +107,6 @@ impl Shared {
              {COMPACTED_KEY_BYTES_MAX} bytes",
             self.topic
         )))
-    }
-
-    /// The last known description of the topic, unless it was deleted.
-    pub(super) fn known_topic(&self) -> Option<Arc<TopicInfo>> {
-        let topic = self.context.core.topology.last_known(&self.topic);
-        topic.filter(|topic| topic.id == self.context.topic_id)
     }
 
     /// Refuses a message that takes more bytes in a batch than allowed.
@@ -130,7 +122,7 @@ impl Shared {
     /// The topic's limit may have been raised since the producer was opened.
     #[cold]
     fn check_large(&self, cost: usize) -> Result<()> {
-        if let Some(topic) = self.known_topic() {
+        if let Some(topic) = self.lanes.known_topic() {
             self.message_limit.update(&topic.settings);
         }
         if self.message_limit.allows(cost) {
@@ -155,7 +147,7 @@ impl Shared {
     ) -> Result<Pushed, PushError> {
         let condition = message.condition;
         if condition.is_some() {
-            self.check_condition(message, self.chooser.is_determined(message))
+            self.check_condition(message, self.chooser().is_determined(message))
                 .map_err(PushError::Invalid)?;
         }
         let options = PushOptions {
@@ -216,21 +208,18 @@ impl Shared {
         message: &MessageRef<'_>,
         options: PushOptions,
     ) -> Result<Pushed, PushError> {
-        if let Some(partition) = self.chooser.expired_turn(message, options.wall_us) {
+        if let Some(partition) = self.chooser().expired_turn(message, options.wall_us) {
             self.end_turn(partition, options.wall_us);
         }
 
-        let (partition, cost) = self.check(message).map_err(PushError::Invalid)?;
-        let lane = self.lane(partition).map_err(PushError::Invalid)?;
+        let cost = self.check_content(message).map_err(PushError::Invalid)?;
         let present = || Present::of(&self.context.core.cluster_clock);
-        let pushed = with_durations_resolved(message.headers, present, |headers| {
-            lane.push(
-                &MessageRef {
-                    headers,
-                    ..*message
-                },
-                PushOptions { cost, ..options },
-            )
+        let (partition, pushed) = with_durations_resolved(message.headers, present, |headers| {
+            let message = MessageRef {
+                headers,
+                ..*message
+            };
+            self.push(&message, PushOptions { cost, ..options })
         })?;
 
         // Threads may overwrite each other's count; it need not be exact.
@@ -243,16 +232,38 @@ impl Shared {
         Ok(pushed)
     }
 
+    /// Returns the partition too.
+    #[inline]
+    fn push(
+        &self,
+        message: &MessageRef<'_>,
+        options: PushOptions,
+    ) -> Result<(u32, Pushed), PushError> {
+        loop {
+            let count = self.chooser().partitions();
+            let chosen = self.chooser().choose(message, count);
+            let partition = chosen.map_err(PushError::Invalid)?;
+            let lane = self.lanes.get_or_open(partition);
+            if let Some(pushed) = lane
+                .map_err(PushError::Invalid)?
+                .push(message, count, options)
+            {
+                return Ok((partition, pushed?));
+            }
+            drop(self.context.routing.without_switch());
+        }
+    }
+
     /// Moves the messages that may go to any partition away from this one.
     #[cold]
     pub(super) fn end_turn(&self, partition: u32, now_us: u64) {
-        self.chooser.end_turn(partition, now_us, |candidate| {
+        self.chooser().end_turn(partition, now_us, |candidate| {
             let leader = self.context.core.topology.leader(PartitionRef {
                 name: &self.topic,
                 topic: self.context.topic_id,
                 partition: PartitionId::new(candidate),
             });
-            let lane = self.slot(candidate).and_then(OnceLock::get);
+            let lane = self.lanes.get(candidate);
             TurnRank {
                 lacks_leader: leader.is_none(),
                 in_flight: lane.map_or(0, |lane| lane.in_flight()),
@@ -260,79 +271,18 @@ impl Shared {
         });
     }
 
-    #[inline]
-    fn slot(&self, partition: u32) -> Option<&OnceLock<Arc<Lane>>> {
-        let slot = usize::try_from(partition).ok()?;
-        self.lanes.get(slot).or_else(|| self.later_slot(slot))
-    }
-
-    #[inline]
-    pub(super) fn lane(&self, partition: u32) -> Result<&Arc<Lane>> {
-        let slot = self
-            .slot(partition)
-            .ok_or_else(|| Error::invalid("no such partition"))?;
-        if let Some(lane) = slot.get() {
-            return Ok(lane);
-        }
-        let lane = slot.get_or_init(|| self.open_lane(partition));
-        // With the fence in `close`: either that finds the new lane, or this finds the flag.
-        fence(Ordering::SeqCst);
-        if self.is_closed() {
-            lane.close(Error::closed("producer"));
-        }
-        Ok(lane)
-    }
-
-    #[cold]
-    fn later_slot(&self, slot: usize) -> Option<&OnceLock<Arc<Lane>>> {
-        let first = self.lanes.len();
-        let later = self.later_lanes.get_or_init(|| {
-            let slots = first..PARTITIONS_MAX.max(first);
-            slots.map(|_| OnceLock::new()).collect()
-        });
-        later.get(slot.checked_sub(first)?)
-    }
-
     /// Adopts added partitions and a changed size limit, until the producer is dropped.
     pub(super) async fn follow_topic(producer: Weak<Self>, topology: Arc<Topology>) {
         while let Some(shared) = producer.upgrade() {
             let mut change = topology.next_change_of(&shared.topic);
-            if let Some(topic) = shared.known_topic() {
-                let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-                shared.chooser.grow(partitions);
+            shared.lanes.adopt_partitions();
+            if let Some(topic) = shared.lanes.known_topic() {
                 shared.message_limit.update(&topic.settings);
             }
             drop(shared);
             // The removal of the topic is a change too.
             let _ = change.changed().await;
         }
-    }
-
-    fn open_lane(&self, partition: u32) -> Arc<Lane> {
-        let destination = Destination::new(
-            Arc::clone(&self.topic),
-            PartitionId::new(partition),
-            self.context.sink.as_ref(),
-        );
-        let lane = Lane::new(self.context.clone(), destination, self.identity);
-        let lane = Arc::new(lane);
-
-        self.all_lanes.add(&lane);
-        self.context.core.exit.add(&lane);
-        if self.is_closed() {
-            lane.close(Error::closed("producer"));
-        }
-
-        // `send` may be called from a thread outside the client's executor.
-        let core = &self.context.core;
-        let serving = sender::run(SenderGuard::new(Arc::clone(&lane)));
-        core.spawn(serving);
-        lane
-    }
-
-    pub(super) fn lanes(&self) -> impl Iterator<Item = &Arc<Lane>> {
-        let later = self.later_lanes.get().into_iter().flatten();
-        self.lanes.iter().chain(later).filter_map(OnceLock::get)
     }
 
     /// Whether the client has opened the producer for `Client::publish`.
@@ -342,12 +292,12 @@ impl Shared {
 
     /// Whether the application closed the producer.
     pub(super) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Relaxed)
+        self.lanes.is_closed()
     }
 
     /// Whether new messages are refused: the producer was closed, or one of its lanes was fenced.
     pub(super) fn has_ended(&self) -> bool {
-        self.is_closed() || self.lanes().any(|lane| lane.is_closed())
+        self.is_closed() || self.lanes.iter().any(|lane| lane.is_closed())
     }
 
     /// Counts refused messages as failed, because no call returns their error.
@@ -369,13 +319,13 @@ impl Shared {
     }
 
     pub(super) fn acked(&self) -> u64 {
-        self.lanes().map(|lane| lane.acked()).sum()
+        self.lanes.iter().map(|lane| lane.acked()).sum()
     }
 
     /// Sends the queued messages of all partitions now, and waits for their results. Cancel-safe.
     pub(super) async fn wait_for_results(&self) {
         let mut ends = Vec::new();
-        for lane in self.lanes() {
+        for lane in self.lanes.iter() {
             ends.push((lane, lane.stop_lingering()));
         }
         for (lane, end) in ends {
@@ -384,11 +334,7 @@ impl Shared {
     }
 
     pub(super) fn close(&self) {
-        self.closed.store(true, Ordering::Relaxed);
-        fence(Ordering::SeqCst);
-        for lane in self.lanes() {
-            lane.close(Error::closed("producer"));
-        }
+        self.lanes.close();
     }
 }
 
@@ -397,24 +343,6 @@ impl Drop for Shared {
     /// within their delivery timeout.
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-/// The lanes of all producers of a client, for as long as each has a sender.
-#[derive(Debug, Default)]
-pub(crate) struct LaneRegistry {
-    lanes: Mutex<WeakList<Lane>>,
-    pub(super) failures: Arc<FailureTotals>,
-}
-
-impl LaneRegistry {
-    fn add(&self, lane: &Arc<Lane>) {
-        self.lanes.lock().add(lane);
-    }
-
-    /// The lanes that may have messages without a result.
-    pub(super) fn live(&self) -> Vec<Arc<Lane>> {
-        self.lanes.lock().live()
     }
 }
 

@@ -87,8 +87,16 @@ struct PartitionPage {
 
 impl Read {
     pub(crate) fn new(handle: &Arc<ClientHandle>, topic: &str) -> Self {
+        Self::with_options(handle, topic, handle.core.options.read.clone())
+    }
+
+    pub(crate) fn with_options(
+        handle: &Arc<ClientHandle>,
+        topic: &str,
+        options: ReadOptions,
+    ) -> Self {
         let read = Self {
-            options: handle.core.options.read.clone(),
+            options,
             handle: Arc::clone(handle),
             topic: topic.to_owned(),
             cursor: None,

@@ -15,6 +15,7 @@ use crate::producer::Compressor;
 use crate::routing::leadership::LeaderAttempts;
 use crate::runtime::random::random;
 use crate::spool::ledger::{PositionCheck, SpoolLedger, blocks};
+use crate::spool::reader::SpoolReader;
 use crate::spool::reconcile::{ForwardPlan, PositionSurvey};
 use crate::spool::round;
 use crate::spool::router::{KnownRefusals, SpoolRouter};
@@ -47,6 +48,8 @@ pub(super) struct SpoolForwarder<'a> {
     to_this_cluster: bool,
     /// Since when the topic has fewer partitions than it had.
     shrunk_since: Option<Duration>,
+    /// The number of partitions by which no more batches can be routed.
+    refused_spread: Option<u32>,
     refusals: KnownRefusals,
     attempts: LeaderAttempts,
     blocked: Backoff,
@@ -59,6 +62,7 @@ impl<'a> SpoolForwarder<'a> {
             inherited,
             to_this_cluster,
             shrunk_since: None,
+            refused_spread: None,
             refusals: KnownRefusals::default(),
             attempts: LeaderAttempts::new(&shared.core),
             blocked: Backoff::new(BLOCKED_WAIT_MIN, BLOCKED_WAIT_MAX),
@@ -135,7 +139,32 @@ impl<'a> SpoolForwarder<'a> {
             skipped: shared.ledger.borrow().state.skipped.clone(),
             refusals: self.refusals.clone(),
         };
+        // Once the topic shows more partitions, all of them have their boundaries. So the positions
+        // say for good which messages are stored.
+        let spread = router.plan.binding.spread;
+        if self.refused_spread.take() == Some(spread)
+            && (spread as usize) < router.topic.partitions.len()
+        {
+            return Ok(self.route_again(router).await?);
+        }
         round::forward(shared, router).await
+    }
+
+    async fn route_again(&self, router: SpoolRouter) -> Result<()> {
+        let shared = self.shared;
+        let (files, from, resume) = {
+            let ledger = shared.ledger.borrow();
+            (ledger.files.clone(), ledger.state.from, ledger.resume)
+        };
+        let mut reader = SpoolReader::new(shared.directory.clone(), resume);
+        let find = move || router.find_stored(&mut reader, &files, from);
+        let stored = shared.directory.run(&shared.core.executor, find).await?;
+
+        let id = random().max(1);
+        shared
+            .ledger
+            .send_modify(|ledger| ledger.state.route_again(&stored, id));
+        shared.with_store(SpoolStore::save).await
     }
 
     /// Waits for a connection, and meanwhile notes why there is none.
@@ -262,6 +291,12 @@ impl<'a> SpoolForwarder<'a> {
                 self.refusals.refused.insert(message, reason);
             }
             ForwardStop::Suspects { messages } => self.refusals.suspects.extend(messages),
+            ForwardStop::Misrouted { topic, spread } => {
+                self.refused_spread = Some(spread);
+                let core = &self.shared.core;
+                core.await_growth(&self.shared.topic, topic, spread as usize)
+                    .await;
+            }
             ForwardStop::Failed { rejected, tried } => self.wait_after(rejected, tried).await,
         }
     }

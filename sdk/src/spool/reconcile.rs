@@ -153,6 +153,14 @@ impl SpoolState {
         })
     }
 
+    /// Lets the waiting messages be routed again, except those that are `stored`. The positions
+    /// would skip messages that come from other partitions, so the spool takes another id.
+    pub(super) fn route_again(&mut self, stored: &[u64], random: u32) {
+        self.skip(stored);
+        self.spool = random;
+        self.rebind();
+    }
+
     fn take_new_id(&mut self, doubted: u64, random: u32) -> Option<ForwardPlan> {
         self.doubt(doubted);
         self.spool = random;

@@ -67,6 +67,7 @@ pub(super) async fn forward(shared: &SpoolShared, router: SpoolRouter) -> Result
             core: &shared.core,
             partition,
             params,
+            spread: router.plan.binding.spread,
             committed: &committed,
         };
         queues.push(queue);

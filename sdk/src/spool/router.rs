@@ -150,7 +150,43 @@ impl SpoolRouter {
         })
     }
 
-    fn partition_of(&self, number: u64, record: &RecordDraft<'_>) -> u32 {
+    /// The messages from `from` on that the partitions have, by their positions.
+    pub(super) fn find_stored(
+        &self,
+        reader: &mut SpoolReader,
+        files: &[MessageFile],
+        from: u64,
+    ) -> Result<Vec<u64>> {
+        let positions = self.plan.binding.positions.iter();
+        let until = positions.map(|at| at.next.get()).max().unwrap_or(0);
+        let (mut next, mut stored) = (from, Vec::new());
+        while next < until
+            && reader.peek(files, next)?.is_some()
+            && let Some(frame) = reader.take()
+        {
+            frame.for_each(|number, record| {
+                let partition = self.partition_of(number, record, frame.partition);
+                if self.is_stored(number, partition) {
+                    stored.push(number);
+                }
+                Ok(())
+            })?;
+            next = frame.end();
+        }
+        Ok(stored)
+    }
+
+    fn is_stored(&self, number: u64, partition: usize) -> bool {
+        let position = self.plan.binding.positions.get(partition);
+        position.is_some_and(|position| number < position.next.get())
+    }
+
+    fn partition_of(&self, number: u64, record: &RecordDraft<'_>, named: Option<u32>) -> usize {
+        let chosen = named.unwrap_or_else(|| self.choose(number, record));
+        usize::try_from(chosen).unwrap_or(usize::MAX)
+    }
+
+    fn choose(&self, number: u64, record: &RecordDraft<'_>) -> u32 {
         let spread = self.plan.binding.spread.max(1);
         match (record.key, record.id) {
             _ if spread == 1 => 0,
@@ -172,11 +208,8 @@ impl SpoolRouter {
         record: &RecordDraft<'_>,
         named: Option<u32>,
     ) -> Result<()> {
-        let chosen = named.unwrap_or_else(|| self.partition_of(number, record));
-        let partition = usize::try_from(chosen).unwrap_or(usize::MAX);
-        let position = self.plan.binding.positions.get(partition);
-        let is_stored = position.is_some_and(|position| number < position.next.get());
-        if is_stored || self.skipped.contains(&number) {
+        let partition = self.partition_of(number, record, named);
+        if self.is_stored(number, partition) || self.skipped.contains(&number) {
             return Ok(());
         }
         let cost = MessageRef {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    AckLevel, Acks, Body, BrokerId, ErrorCode, Kind, Nack, PUBLISH_HEADER_LEN, PartitionId,
-    ProduceParams, PublishHeader, StreamType, Throttled, TopicId,
+    AckLevel, Acks, Body, BrokerId, ErrorCode, Kind, KnownRecord, Nack, PUBLISH_HEADER_LEN,
+    PartitionId, ProduceParams, PublishHeader, StreamType, Throttled, TopicId,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -29,6 +29,8 @@ pub(super) enum ForwardStop {
     Refused { message: u64, reason: String },
     /// The broker has refused a batch with these messages, and has not named the cause.
     Suspects { messages: Vec<u64> },
+    /// A boundary has refused a batch that was routed by this number of partitions.
+    Misrouted { topic: TopicId, spread: u32 },
     /// A failure that says nothing about the messages.
     Failed {
         rejected: Rejected,
@@ -101,6 +103,8 @@ pub(super) struct SpoolStream<'a> {
     pub(super) core: &'a Arc<Core>,
     pub(super) partition: PartitionRef<'a>,
     pub(super) params: ProduceParams,
+    /// The number of partitions by which its batches are routed.
+    pub(super) spread: u32,
     /// Called with the end of its chunk when a batch is committed.
     pub(super) committed: &'a (dyn Fn(u64) + Sync),
 }
@@ -115,6 +119,7 @@ impl SpoolStream<'_> {
         let core = self.core;
         let Err(stop) = with_leader::<Infallible>(core, self.partition, async |leader| {
             let mut stream = self.open(leader).await?;
+            let stated = u16::try_from(self.spread).ok().filter(|_| stream.knows_boundaries);
             let Stream { sender, receiver, accept, .. } = &mut stream;
             let window = StreamWindow::new(SentBatches {
                 unanswered: VecDeque::new(),
@@ -124,7 +129,7 @@ impl SpoolStream<'_> {
             let stop = tokio::select! {
                 biased;
                 Err(stop) = self.read(receiver, leader, &window) => stop,
-                Err(error) = self.write(sender, first, &mut batches, &window) => error.into(),
+                Err(error) = self.write(sender, stated, first, &mut batches, &window) => error.into(),
                 now = core.topology.other_leader(self.partition, Some(leader)) => Rejected::moved(now).into(),
             };
             sender.reset();
@@ -149,6 +154,7 @@ impl SpoolStream<'_> {
     async fn write(
         &self,
         sender: &mut FrameSender,
+        partitions: Option<u16>,
         first: QueuedBatch,
         batches: &mut mpsc::Receiver<QueuedBatch>,
         window: &StreamWindow,
@@ -165,6 +171,7 @@ impl SpoolStream<'_> {
             let header = PublishHeader {
                 level: AckLevel::QUORUM,
                 flags: 0,
+                partitions: partitions.unwrap_or(0),
                 deadline_ms: millis_u32(self.core.options.client.request_timeout),
                 expect_offset: Some(next.batch.follows),
             };
@@ -243,11 +250,16 @@ impl SpoolStream<'_> {
         let numbers = refused.map_or(&[][..], |batch| &batch.numbers);
         match nack.code {
             ErrorCode::PARTIAL_DUPLICATE => {
-                let number = |(index, _): &(u32, _)| numbers.get(*index as usize).copied();
-                let messages: Vec<_> = nack.duplicates.iter().filter_map(number).collect();
+                let known = nack.duplicates.iter().copied().map(KnownRecord::from_wire);
+                let number = |record: KnownRecord| numbers.get(record.index as usize).copied();
+                let messages: Vec<_> = known.filter_map(number).collect();
                 if !messages.is_empty() {
                     return ForwardStop::Duplicates { messages };
                 }
+            }
+            ErrorCode::STALE_GENERATION => {
+                let (topic, spread) = (self.partition.topic, self.spread);
+                return ForwardStop::Misrouted { topic, spread };
             }
             ErrorCode::BATCH_TOO_LARGE | ErrorCode::INVALID_ARGUMENT => match *numbers {
                 [] => {}

@@ -1,7 +1,7 @@
 //! Reads the records of a lease and encodes the frames that deliver them. Also reads keys for key
 //! order.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{DefaultHasher, Hasher};
 use std::num::NonZeroU64;
 
 use bytes::{Bytes, BytesMut};
@@ -296,15 +296,21 @@ fn add_keys(
     add(end, None);
 }
 
+/// Brokers compare these hashes across a boundary, so a test pins their value.
 fn hash(key: &[u8]) -> NonZeroU64 {
     let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
+    hasher.write(key);
     NonZeroU64::new(hasher.finish()).unwrap_or(NonZeroU64::MIN)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hash_of_a_key_is_the_same_in_every_build() {
+        assert_eq!(hash(b"order-1").get(), 0x0ff0_6e4f_f914_f1b3);
+    }
     use crate::tests::undecodable;
 
     #[test]

@@ -331,6 +331,7 @@ impl World {
             | Action::Await { .. }
             | Action::CountRetryingLeaders
             | Action::ReadKeys { .. }
+            | Action::AskParents { .. }
             | Action::ReadTimes { .. }
             | Action::Warn { .. }
             | Action::Missed { .. }

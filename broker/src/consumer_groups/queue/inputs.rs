@@ -47,6 +47,14 @@ impl WorkQueue {
                 from,
                 read,
             } => self.update(partition, term, |led| led.keys_read(now, from, &read)),
+            QueueEvent::OlderKeys {
+                partition,
+                term,
+                start,
+                keys,
+            } => self.update(partition, term, |led| {
+                led.parents_answered(now, start, keys)
+            }),
             QueueEvent::Times {
                 partition,
                 term,

@@ -37,8 +37,8 @@ use crate::consumer_groups::queue::resumed_workers::ResumedWorker;
 use crate::consumer_groups::queue::retry_time::{EndedRetry, RetryTime};
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::{
-    Action, GroupPartitions, JoinRefusal, Joining, NO_STREAM, Ownership, PartitionKey, QueueEvent,
-    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+    Action, GroupPartitions, JoinRefusal, Joining, NO_STREAM, OlderKeys, Ownership, PartitionKey,
+    QueueEvent, ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JobAction, JobChange, JobFilter, JobRefusal, StoredPosition,
@@ -268,6 +268,10 @@ impl WorkQueue {
             let partition = key;
             self.actions.push(Action::ReadKeys { partition, from });
         }
+        while let Some(start) = partition.take_question(now) {
+            let partition = key;
+            self.actions.push(Action::AskParents { partition, start });
+        }
         if is_consumed && let Some(above) = partition.take_await() {
             let partition = key;
             self.actions.push(Action::Await { partition, above });
@@ -381,6 +385,10 @@ impl Strategy for WorkQueue {
             Some(partition) if partition.is_loaded() => partition.jobs(filter, self.wall_start),
             _ => FirstJobs::LOADING,
         }
+    }
+
+    fn older_keys(&self, key: PartitionKey, below: Offset) -> OlderKeys {
+        self.partitions.get(&key)?.keys_below(below)
     }
 
     fn retry_attempts_max(&self, now: Duration) -> u32 {

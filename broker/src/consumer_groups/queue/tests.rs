@@ -455,6 +455,7 @@ impl World {
                 }
             }
             Action::ReadKeys { partition, from } => self.read_keys(leader, partition, from),
+            Action::AskParents { .. } => panic!("the topic has not grown"),
             Action::ReadTimes { partition, from } => self.read_times(leader, partition, from),
             Action::Lease(_) if self.conditions.is_paused => panic!("a paused queue has leased"),
             Action::Lease(lease) => self.reads.push((self.leaders[leader].term, lease)),

@@ -3,6 +3,7 @@
 pub(super) mod dispatcher;
 mod last_use;
 pub(super) mod membership;
+mod older_records;
 mod receipts;
 mod removed_jobs;
 pub(super) mod service;

@@ -1,6 +1,6 @@
 //! The events that a strategy receives, and the actions that it returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
@@ -20,6 +20,9 @@ pub(crate) type PartitionKey = (TopicId, PartitionId);
 /// The hash of a record's key; `None` if it has no key. Keys whose hashes collide are ordered as
 /// one key.
 pub(crate) type KeyHash = Option<NonZeroU64>;
+
+/// The hashes of the keys that have unfinished records before a boundary. `None`: any key may.
+pub(crate) type OlderKeys = Option<BTreeSet<NonZeroU64>>;
 
 /// Identifies a member's stream on this broker, counted from 1.
 pub(crate) type StreamNumber = u64;
@@ -58,6 +61,12 @@ pub(crate) enum Action {
     ReadKeys {
         partition: PartitionKey,
         from: Offset,
+    },
+    /// Ask the parents of the stretch that begins at an offset, and report
+    /// [`QueueEvent::OlderKeys`].
+    AskParents {
+        partition: PartitionKey,
+        start: Offset,
     },
     /// Read the delivery times of the records from an offset on, and report them with
     /// [`QueueEvent::Times`].
@@ -142,6 +151,8 @@ pub(crate) enum LeaseResult {
 pub(crate) enum KeysRead {
     /// The hash of each key.
     Keys(Vec<KeyHash>),
+    /// The same for records of the stretch that begins at `start`, which has parents.
+    BehindBoundary { start: Offset, keys: Vec<KeyHash> },
     /// The log begins at this offset: retention has removed the records before it.
     Removed { start: Offset },
     /// The records cannot be read now.
@@ -266,6 +277,13 @@ pub(crate) enum QueueEvent {
         term: u64,
         from: Offset,
         read: KeysRead,
+    },
+    /// What the parents of the stretch that begins at `start` have left.
+    OlderKeys {
+        partition: PartitionKey,
+        term: u64,
+        start: Offset,
+        keys: OlderKeys,
     },
     /// The delivery times of the records from an offset on.
     Times {

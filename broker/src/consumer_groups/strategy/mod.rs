@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_protocol::{ErrorCode, GroupSettings, JobState, Offset, Settle};
 
 use crate::consumer_groups::strategy::events::{
-    Action, GroupPartitions, JoinRefusal, Joining, Ownership, PartitionKey, QueueEvent,
+    Action, GroupPartitions, JoinRefusal, Joining, OlderKeys, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{
@@ -85,6 +85,11 @@ pub(crate) trait Strategy: Send {
     /// that.
     fn retry_attempts_max(&self, _now: Duration) -> u32 {
         u32::MAX
+    }
+
+    /// The keys of the unsettled records below an offset. Only key order knows them.
+    fn older_keys(&self, _key: PartitionKey, _below: Offset) -> OlderKeys {
+        None
     }
 
     /// Retries or finishes a record, and returns its state before. Unless that is refused, a reply

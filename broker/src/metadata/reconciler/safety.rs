@@ -338,6 +338,8 @@ mod tests {
             epoch: 1,
             settings: TopicSettings::default(),
             segment_bytes: ByteSize::new(1 << 20),
+            growths: std::sync::Arc::default(),
+            growing_from: None,
             partitions: vec![Assignment {
                 group: PARTITION.group,
                 tag: GroupTag::new(1),

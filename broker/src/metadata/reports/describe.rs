@@ -8,7 +8,7 @@ use quorate_protocol::{
 };
 
 use crate::metadata::reports::leaders::{Leaders, PartitionReport};
-use crate::metadata::state::limits::to_u32;
+use crate::metadata::state::limits::{to_u32, to_usize};
 use crate::metadata::state::topology::{Assignment, Topic, Topology};
 
 /// The brokers that a client can connect to.
@@ -43,8 +43,13 @@ pub fn topic_info(topic: &Topic, leaders: &Leaders) -> TopicInfo {
         id: topic.id,
         epoch: topic.epoch,
         settings: topic.settings,
-        partitions: Bounded::clipped(partitions),
+        partitions: shown(topic, partitions),
     }
+}
+
+/// Leaves out the partitions that a growing topic does not use yet.
+fn shown<T>(topic: &Topic, partitions: impl Iterator<Item = T>) -> Bounded<T, 1024> {
+    Bounded::clipped(partitions.take(to_usize(topic.shown_partitions())))
 }
 
 /// Summaries of topics.
@@ -74,7 +79,7 @@ pub fn topic_summary(topic: &Topic, leaders: &Leaders) -> TopicSummary {
     TopicSummary {
         name: topic.name.to_text(),
         id: topic.id,
-        partitions: topic.partition_count(),
+        partitions: topic.shown_partitions(),
         replicas: to_u32(topic.replica_count()),
         settings: topic.settings,
         records,
@@ -99,7 +104,7 @@ pub fn topic_description(topic: &Topic, leaders: &Leaders) -> TopicDescription {
             bytes: report.bytes,
         }
     });
-    let partitions = Bounded::clipped(partitions);
+    let partitions = shown(topic, partitions);
     TopicDescription {
         summary: topic_summary(topic, leaders),
         partitions,

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;
 use crate::clock::Clock;
+use crate::metadata::boundaries::leader::{commit_boundary, find_ids, refusal};
 use crate::metadata::brokers::reload_slot::ReloadSlot;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::first_start::bootstrap_reply;
@@ -49,6 +50,8 @@ pub(crate) struct PeerRequestHandler {
     pub(crate) follower_reads: Arc<FollowerReads>,
     /// Set at the end of the start.
     pub(crate) balancer: OnceLock<Box<dyn RequestHandler>>,
+    /// Set when the consumer groups start.
+    pub(crate) groups: OnceLock<Box<dyn RequestHandler>>,
 }
 
 impl fmt::Debug for PeerRequestHandler {
@@ -94,13 +97,14 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_FOLLOWED => handler.handle_followed(&body),
                 Op::PEER_CONSUMERS => handler.handle_consumers(&body),
                 Op::PEER_DELAYED => handler.handle_delayed(&body),
-                Op::PEER_LOAD | Op::PEER_BALANCE => match handler.balancer.get() {
-                    Some(balancer) => balancer.answer(from, op, body).await,
-                    None => Err(refusal(
-                        ErrorCode::LEADER_NOT_READY,
-                        "the broker is starting".to_owned(),
-                    )),
-                },
+                Op::PEER_LOAD | Op::PEER_BALANCE => {
+                    started(&handler.balancer)?.answer(from, op, body).await
+                }
+                Op::PEER_FIND_OLDER => started(&handler.groups)?.answer(from, op, body).await,
+                Op::PEER_FIND_IDS => find_ids(handler.leaders.registry(), &body).await,
+                Op::PEER_COMMIT_BOUNDARY => {
+                    commit_boundary(handler.leaders.registry(), &body).await
+                }
                 Op::PEER_CLIENTS => {
                     let now = handler.clock.monotonic();
                     Ok(handler.metrics.principals.report(now).to_bytes())
@@ -314,10 +318,12 @@ fn malformed(error: &dyn fmt::Display) -> PeerError {
     refusal(ErrorCode::MALFORMED, error.to_string())
 }
 
-fn refusal(code: ErrorCode, detail: String) -> PeerError {
-    PeerError {
-        code,
-        detail,
-        sent: true,
-    }
+fn started(handler: &OnceLock<Box<dyn RequestHandler>>) -> Result<&dyn RequestHandler, PeerError> {
+    let starting = || {
+        refusal(
+            ErrorCode::LEADER_NOT_READY,
+            "the broker is starting".to_owned(),
+        )
+    };
+    handler.get().map(Box::as_ref).ok_or_else(starting)
 }

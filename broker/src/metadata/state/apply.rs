@@ -188,6 +188,7 @@ impl State {
             Command::AlterTopic { id, change, down } => {
                 self.alter_topic(id, &change, &down, conditions)
             }
+            Command::SetGrowths { id, growths } => self.set_growths(id, growths),
             Command::AllocateProducerIds { principal } => self.allocate_producer_ids(principal),
             Command::ClaimProducerName {
                 principal,

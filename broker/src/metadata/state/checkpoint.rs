@@ -17,6 +17,7 @@ use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, Replica
 use crate::metadata::access::state::{decode_rules, encode_rules};
 use crate::metadata::access::trial::AccessTrial;
 use crate::metadata::balancer::state::Balancing;
+use crate::metadata::boundaries::state::{decode_grown_topics, encode_grown_topics};
 use crate::metadata::consumer_groups::owner::{decode_owners, encode_owners, has_owners};
 use crate::metadata::consumer_groups::pause::{decode_pauses, encode_pauses};
 use crate::metadata::consumer_groups::state::{
@@ -92,6 +93,8 @@ const GROUP_PAUSES: u8 = 27;
 const GROUP_OWNERS: u8 = 28;
 /// The topics with the setting `store_publisher`. Feature level 10.
 const PUBLISHER_TOPICS: u8 = 29;
+/// The boundaries of topics. Feature level 10.
+const GROWN_TOPICS: u8 = 30;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -232,6 +235,10 @@ fn encode_later_parts(writer: &mut Writer, state: &State) {
         encode_owners(writer, &state.topology);
     }
     encode_publisher_topics(writer, &state.topology);
+    if !state.topology.grown.is_empty() {
+        writer.u8(GROWN_TOPICS);
+        encode_grown_topics(writer, &state.topology);
+    }
     writer.u8(END_OF_PARTS);
 }
 
@@ -460,6 +467,10 @@ fn decode_later_parts(
         decode_publisher_topics(reader, Arc::make_mut(&mut state.topology))?;
         part = reader.u8()?;
     }
+    if part == GROWN_TOPICS {
+        decode_grown_topics(reader, Arc::make_mut(&mut state.topology))?;
+        part = reader.u8()?;
+    }
     match part {
         END_OF_PARTS => Ok(()),
         _ => Err(CodecError::Invalid("it has an unknown part")),
@@ -540,6 +551,8 @@ fn decode_topic(reader: &mut Reader<'_>) -> Result<Topic, CodecError> {
         settings,
         segment_bytes,
         partitions,
+        growths: Arc::default(),
+        growing_from: None,
     })
 }
 

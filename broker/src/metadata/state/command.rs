@@ -4,8 +4,8 @@
 //! it needs only the state.
 
 use quorate_protocol::{
-    BrokerId, ByteSize, ChangeTopicQuota, ClusterId, FEATURE_LEVELS, GroupId, ProducerEpoch,
-    ProducerId, ReplicaId, TopicId, TopicName, TopicSettings,
+    BrokerId, ByteSize, ChangeTopicQuota, ClusterId, FEATURE_LEVELS, GroupId, Growths,
+    ProducerEpoch, ProducerId, ReplicaId, TopicId, TopicName, TopicSettings,
 };
 
 use crate::auth::PrincipalKey;
@@ -13,6 +13,7 @@ use crate::config::PeerSeed;
 use crate::metadata::access::state::AccessCommand;
 use crate::metadata::access::trial::TrialCommand;
 use crate::metadata::balancer::command::BalanceCommand;
+use crate::metadata::boundaries::state::{decode_growths, encode_growths};
 use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::consumer_groups::state::GroupCommand;
 use crate::metadata::copies::marks::MarkCommand;
@@ -65,6 +66,7 @@ const TOPIC_QUOTA: u8 = 37;
 const PRODUCER_NAME: u8 = 41;
 /// As `CREATE_TOPIC`, with the setting `store_publisher`. Needs feature level 10.
 const CREATE_PUBLISHER_TOPIC: u8 = 42;
+const SET_GROWTHS: u8 = 43;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,6 +189,8 @@ pub(crate) enum Command {
         change: TopicChange,
         down: Vec<BrokerId>,
     },
+    /// Stores the boundaries of a topic. Needs feature level 10.
+    SetGrowths { id: TopicId, growths: Growths },
     /// Changes the access rules. Needs feature level 2.
     Access(AccessCommand),
     /// Creates, uses or withdraws a join token. Needs feature level 2.
@@ -253,6 +257,7 @@ impl Command {
             Self::Balance(_) => BALANCE,
             Self::RaiseLevel { .. } => RAISE_LEVEL,
             Self::AlterTopic { .. } => ALTER_TOPIC,
+            Self::SetGrowths { .. } => SET_GROWTHS,
             Self::Group(_) => GROUP,
             Self::Access(_) => ACCESS,
             Self::JoinToken(_) => JOIN_TOKEN,
@@ -334,6 +339,10 @@ impl Command {
                 writer.u128(id.get());
                 change.encode(writer);
                 encode_brokers(writer, down);
+            }
+            Self::SetGrowths { id, growths } => {
+                writer.u128(id.get());
+                encode_growths(writer, growths);
             }
         }
     }
@@ -467,6 +476,10 @@ impl Command {
                 id: TopicId::new(reader.u128()?),
                 change: TopicChange::decode(reader)?,
                 down: decode_brokers(reader)?,
+            },
+            SET_GROWTHS => Self::SetGrowths {
+                id: TopicId::new(reader.u128()?),
+                growths: decode_growths(reader)?,
             },
             _ => return Err(CodecError::Invalid("unknown command type")),
         })

@@ -7,8 +7,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_protocol::{
-    BrokerId, ByteSize, ClusterId, ConsumerGroupId, GroupId, GroupTag, PartitionId, PauseTimes,
-    ReplicaId, StorageId, TopicId, TopicName, TopicSettings, matches_pattern,
+    BrokerId, ByteSize, ClusterId, ConsumerGroupId, GroupId, GroupTag, GrownTopic, Growths,
+    PartitionId, PauseTimes, ReplicaId, StorageId, TopicId, TopicName, TopicSettings,
+    matches_pattern,
 };
 
 use crate::auth::{AccessRules, Revocations};
@@ -37,6 +38,8 @@ pub struct Topology {
     /// The topics that should have the default number of replicas, because none was set explicitly.
     /// Feature level 3.
     pub(in crate::metadata) default_replicas: SharedMap<TopicId, ()>,
+    /// The topics that have boundaries, or wait for them. Feature level 10.
+    pub(in crate::metadata) grown: SharedMap<TopicId, ()>,
     /// The topics that were created as copies. Feature level 3.
     pub(in crate::metadata) copies: Arc<TopicCopies>,
     /// Another cluster takes over, so clients may change nothing. Feature level 4.
@@ -114,6 +117,10 @@ pub struct Topic {
     pub segment_bytes: ByteSize,
     /// The topic's partitions, by number.
     pub partitions: Vec<Assignment>,
+    /// The boundaries of its earlier numbers of partitions.
+    pub growths: Arc<Growths>,
+    /// The number of partitions that clients see until the boundaries of the last change are stored.
+    pub growing_from: Option<u32>,
 }
 
 /// The replicas of one partition.
@@ -318,7 +325,17 @@ impl Topology {
         if known.is_none() {
             self.names.insert(topic.name.clone(), topic.id);
         }
+        if topic.has_grown() {
+            self.grown.insert(topic.id, ());
+        } else if known.is_some() {
+            self.grown.remove(&topic.id);
+        }
         self.topics.insert(topic.id, Arc::new(topic));
+    }
+
+    /// The topics that have boundaries, or wait for them.
+    pub(crate) fn grown_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.grown.keys().filter_map(|id| self.topics.get(id))
     }
 
     /// How many topics, partitions and groups were read from this topology and its predecessors. 0
@@ -491,6 +508,25 @@ impl Topology {
 }
 
 impl Topic {
+    /// The number of partitions that clients see and use.
+    #[must_use]
+    pub fn shown_partitions(&self) -> u32 {
+        self.growing_from.unwrap_or_else(|| self.partition_count())
+    }
+
+    /// Whether it has boundaries, or waits for them.
+    pub(crate) fn has_grown(&self) -> bool {
+        self.growing_from.is_some() || !self.growths.is_empty()
+    }
+
+    pub(crate) fn with_growths(&self) -> GrownTopic {
+        GrownTopic {
+            name: self.name.to_text(),
+            id: self.id,
+            growths: Growths::clone(&self.growths),
+        }
+    }
+
     pub(crate) fn partition_count(&self) -> u32 {
         to_u32(self.partitions.len())
     }

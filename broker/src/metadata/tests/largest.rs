@@ -57,6 +57,8 @@ fn largest_metadata_fits_into_a_checkpoint() {
             epoch: 1,
             settings: TopicSettings::default(),
             segment_bytes: ByteSize::new(1),
+            growths: Arc::default(),
+            growing_from: None,
             partitions: (number * each..(number + 1) * each)
                 .map(assignment)
                 .collect(),

@@ -93,6 +93,14 @@ impl Metadata {
             };
             self.wait_for_partitions(before.id, epoch).await;
         }
+        let topology = self.topology();
+        if topology
+            .topic(before.id)
+            .is_some_and(|now| now.growing_from.is_some())
+        {
+            let effect = "clients get the new partitions once every partition has a leader";
+            effects.push(effect.to_owned());
+        }
         Ok(TopicAltered {
             changed,
             partitions: after.partition_count(),
@@ -184,19 +192,10 @@ impl Metadata {
     async fn effects(&self, before: &Topic, after: &Topic) -> Vec<String> {
         let mut effects = self.deletions(before, &after.settings).await;
         if after.partitions.len() > before.partitions.len() {
-            effects.push(
-                "keys change partitions: records of one key are not in order across this change"
-                    .to_owned(),
-            );
+            effects.extend(describe_growth(before, after));
         }
         let old = &before.settings;
         let new = &after.settings;
-        let keeps_ids = new.dedup_window_ms > 0 && new.dedup_ids_max > 0;
-        if keeps_ids && after.partitions.len() > before.partitions.len() {
-            let effect = "message ids change partitions: an id or Idempotency-Key that is \
-                          repeated across this change can be stored twice";
-            effects.push(effect.to_owned());
-        }
         if new.dedup_window_ms < old.dedup_window_ms || new.dedup_ids_max < old.dedup_ids_max {
             effects.push("forgets the message ids beyond the new limits: raising them again does not bring them back".to_owned());
         }
@@ -275,6 +274,27 @@ impl Metadata {
         let answers: BTreeMap<_, _> = answers.map(|answer| (answer.partition, answer)).collect();
         answers.into_values().collect()
     }
+}
+
+fn describe_growth(before: &Topic, after: &Topic) -> Vec<String> {
+    if after.growing_from.is_none() {
+        let effect = "keys change partitions: until `quorate cluster finalize`, such a change keeps \
+                      neither the order of a key nor its message ids";
+        return vec![effect.to_owned()];
+    }
+
+    let effect = "keys change partitions: an ordered group works off its backlog before it uses \
+                  the new partitions";
+    let mut effects = vec![effect.to_owned()];
+    let (old, new) = (before.partition_count(), after.partition_count());
+    if !new.is_multiple_of(old) {
+        effects.push(format!(
+            "the old partitions also wait for each other's backlog; with a multiple of {old}, such \
+             as {}, they do not",
+            new.next_multiple_of(old)
+        ));
+    }
+    effects
 }
 
 /// The new limit if it is lower than the old one, otherwise 0, which means no limit.

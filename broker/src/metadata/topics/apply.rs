@@ -109,6 +109,8 @@ impl State {
             settings,
             segment_bytes,
             partitions,
+            growths: Arc::default(),
+            growing_from: None,
         };
         let epoch = self.update_topology(|topology| {
             topology.put_topic(topic);
@@ -154,6 +156,7 @@ impl State {
             topology.topics.remove(&topic.id);
             topology.recount_quota(name, Some(&topic));
             topology.default_replicas.remove(&topic.id);
+            topology.grown.remove(&topic.id);
             for assignment in &topic.partitions {
                 topology.partitions.remove(&assignment.group);
             }
@@ -184,6 +187,11 @@ impl State {
         };
         let settings = change.apply_to(&topic.settings)?;
         self.check_quota_of_change(&topic, change)?;
+        let growing_from = if change.partitions > Some(topic.partition_count()) {
+            self.begin_growth(&topic)?
+        } else {
+            topic.growing_from
+        };
         let numbers = (self.next_group, self.next_replica);
         let placed = self.place_change(&topic, change, down, conditions);
         if placed.is_err() {
@@ -208,6 +216,7 @@ impl State {
             let mut topic = Topic::clone(before);
             topic.epoch = epoch;
             topic.settings = settings;
+            topic.growing_from = growing_from;
             for (number, assignment) in topic.partitions.iter_mut().enumerate() {
                 if let Some(moving) = moves.get(&number) {
                     assignment.moving = Some(moving.clone());

@@ -231,14 +231,16 @@ impl Metadata {
         topic.map_or_else(asked, |topic| created(topic, true))
     }
 
-    /// Waits briefly until this broker has applied a change of a topic, and its partitions have
-    /// leaders.
+    /// Waits briefly until this broker has applied a change of a topic, its partitions have
+    /// leaders, and clients can use them.
     pub(in crate::metadata) async fn wait_for_partitions(&self, id: TopicId, epoch: u64) {
         self.wait_briefly(async {
             self.wait_for_epoch(epoch).await;
             if let Some(topic) = self.topology().topic(id) {
                 self.wait_for_leaders(topic).await;
             }
+            self.topology_with(|now| now.topic(id).is_none_or(|one| one.growing_from.is_none()))
+                .await;
             self.wait_for_local_replicas(epoch).await;
         })
         .await;

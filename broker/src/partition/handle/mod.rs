@@ -1,5 +1,6 @@
 //! [`Partition`]: the handle of one open partition, to append, read, watch and describe it.
 
+mod boundary;
 mod cleanup;
 mod copy;
 mod follower;
@@ -21,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{TopicMeter, TracedBatches};
 use crate::partition::append::{AppendError, PendingAppend};
+use crate::partition::boundary::BatchRoute;
 use crate::partition::condition::{Condition, NewestOfKey};
 use crate::partition::cursors::{CursorChange, SharedCursors, encode_changes};
 use crate::partition::decompressed::{DecompressedBatches, truncate_decompressed};
@@ -202,7 +204,8 @@ impl Partition {
         expect_offset: Option<Offset>,
         early: bool,
     ) -> Result<PendingAppend, AppendError> {
-        self.append_if(draft, expect_offset.map(Condition::End), early, None)
+        let condition = expect_offset.map(Condition::End);
+        self.append_if(draft, condition, BatchRoute::default(), early, None)
             .await
     }
 
@@ -237,6 +240,7 @@ impl Partition {
         &self,
         draft: DraftBatch,
         condition: Option<Condition>,
+        route: BatchRoute,
         early: bool,
         held: ProposerPermits,
     ) -> Result<PendingAppend, AppendError> {
@@ -244,6 +248,7 @@ impl Partition {
         let proposal = Proposal::Publish {
             draft,
             condition,
+            route,
             early,
         };
         match self.shared.group.propose_holding(proposal, held).await {

@@ -259,6 +259,7 @@ fn expected_offset_is_ignored_for_a_duplicate() {
     let mut publish = |batch: &Batch, offset| {
         let condition = Some(Condition::End(Offset::new(offset)));
         pair.propose(Proposal::Publish {
+            route: crate::partition::BatchRoute::default(),
             draft: batch.draft(),
             condition,
             early: false,
@@ -276,6 +277,7 @@ fn publish_at(pair: &mut Pair, producer: u64, ids: &[u128], offset: u64) -> Answ
         ..with_ids(0, ids)
     };
     pair.propose(Proposal::Publish {
+        route: crate::partition::BatchRoute::default(),
         draft: batch.draft(),
         condition: Some(Condition::End(Offset::new(offset))),
         early: false,

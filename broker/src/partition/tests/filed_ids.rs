@@ -97,6 +97,7 @@ impl FilingLeader {
 
     fn is_ready_for(&mut self, batch: &Batch) -> bool {
         let proposal = Proposal::Publish {
+            route: crate::partition::BatchRoute::default(),
             draft: batch.draft(),
             condition: None,
             early: false,

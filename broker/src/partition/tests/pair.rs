@@ -154,6 +154,7 @@ impl Pair {
 
     pub(super) fn publish(&mut self, batch: &Batch) -> Answer {
         self.propose(Proposal::Publish {
+            route: crate::partition::BatchRoute::default(),
             draft: batch.draft(),
             condition: None,
             early: false,

@@ -17,6 +17,7 @@ fn send(pair: &mut Pair, (epoch, next): (u32, u64), batch: &Batch) -> Answer {
         messages: 0,
     };
     pair.propose(Proposal::Publish {
+        route: crate::partition::BatchRoute::default(),
         draft: batch.draft(),
         condition: Some(Condition::End(position.mark())),
         early: false,

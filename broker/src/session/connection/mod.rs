@@ -18,8 +18,8 @@ use quorate_net::memory::Party;
 use quorate_net::waits::ClientWaits;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, FEATURE_PUBLISHERS, FEATURE_TIME, GoAway, GoAwayReason,
-    MemberProcess, ProducerId, RemoteWorker, ReplicaId, SessionId, Text,
+    Bounded, BrokerId, ErrorCode, FEATURE_BOUNDARIES, FEATURE_PUBLISHERS, FEATURE_TIME, GoAway,
+    GoAwayReason, MemberProcess, ProducerId, RemoteWorker, ReplicaId, SessionId, Text,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -497,6 +497,11 @@ impl Session {
     /// Whether the client follows the cluster's clock.
     pub(crate) fn wants_time(&self) -> bool {
         self.params.features & FEATURE_TIME != 0
+    }
+
+    /// Whether the client keeps the order of keys across boundaries.
+    pub(crate) fn knows_boundaries(&self) -> bool {
+        self.params.features & FEATURE_BOUNDARIES != 0
     }
 
     /// Credit for one more stream of batches.

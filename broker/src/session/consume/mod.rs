@@ -1,5 +1,6 @@
 //! The streams that deliver records to clients: SUBSCRIBE, READ, NEWEST and GROUP.
 
+mod boundary;
 mod cursor;
 mod filter;
 pub(super) mod group;

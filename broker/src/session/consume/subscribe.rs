@@ -12,8 +12,8 @@ use quorate_net::memory::MemoryPermit;
 use quorate_net::wake_gate::gated;
 use quorate_protocol::{
     Audience, Compaction, CreditGrant, End, ErrorCode, Flags, Gap, GapReason, Kind, MarkTimes,
-    Message, Offset, Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept,
-    StreamOpen, SubscribeParams, Text, TimeMark, Until,
+    Message, Offset, PassBoundary, Progress, RecordBatch, RecordFilter, SlowPolicy, Start,
+    StreamAccept, StreamOpen, SubscribeParams, Text, TimeMark, Until,
 };
 use tokio::sync::watch;
 
@@ -24,6 +24,7 @@ use crate::partition::{
 };
 use crate::quotas::{Direction, Throttle};
 use crate::session::connection::{Session, open};
+use crate::session::consume::boundary::BoundaryGate;
 use crate::session::consume::cursor::{NextStep, SubscriptionCursor};
 use crate::session::consume::filter::SubscriptionFilter;
 use crate::session::consume::page::PageSize;
@@ -83,6 +84,7 @@ pub(crate) async fn serve(
         serving,
         partition,
         cursor: SubscriptionCursor::new(next, slow, SubscriberCredit::new(params.credit)),
+        boundary: BoundaryGate::default(),
         filter: None,
         marks: None,
         compaction: None,
@@ -114,6 +116,7 @@ struct SubscribeStream<'a> {
     role: ServedAs,
     serving: Serving,
     cursor: SubscriptionCursor,
+    boundary: BoundaryGate,
     /// Which records the subscriber wants, unless it wants all.
     filter: Option<SubscriptionFilter>,
     /// Schedules time marks, if the subscriber has asked for them.
@@ -183,30 +186,32 @@ impl SubscribeStream<'_> {
         loop {
             let now = self.session.monotonic();
             let high_watermark = *self.high_watermark.borrow_and_update();
-            let event = match self.cursor.poll(now, high_watermark) {
-                NextStep::Read { from, bytes_max } => {
+            let step = (!self.boundary.is_holding()).then(|| self.cursor.poll(now, high_watermark));
+            let event = match step {
+                None => Box::pin(self.wait_at_boundary(now, &mut ending)).await?,
+                Some(NextStep::Read { from, bytes_max }) => {
                     if let Some(end) = self.send_page(from, bytes_max).await? {
                         return self.end(end).await;
                     }
                     self.poll_event(&mut ending).await?
                 }
-                NextStep::Skip { from, to } => {
+                Some(NextStep::Skip { from, to }) => {
                     self.handle_slow();
                     self.send_gap(from, to, GapReason::SLOW).await?;
                     continue;
                 }
-                NextStep::Disconnect => {
+                Some(NextStep::Disconnect) => {
                     self.handle_slow();
                     return self.end(too_slow()).await;
                 }
-                NextStep::Wait => {
+                Some(NextStep::Wait) => {
                     let report = self.report_skipped(now, true).await?;
                     let mark = self.send_time_mark(now).await?;
                     let next = report.into_iter().chain(mark).min();
                     let timeout = next.map(|time| time.saturating_sub(now));
                     Some(self.wait_event(true, timeout, &mut ending).await?)
                 }
-                NextStep::Stalled { until } => {
+                Some(NextStep::Stalled { until }) => {
                     let report = self.report_skipped(now, false).await?;
                     let next = until.into_iter().chain(report).min();
                     let timeout = next.map(|time| time.saturating_sub(now));
@@ -226,6 +231,26 @@ impl SubscribeStream<'_> {
                 return self.end(end).await;
             }
         }
+    }
+
+    /// Passes the boundary, or waits for an event until the next attempt.
+    async fn wait_at_boundary(
+        &mut self,
+        now: Duration,
+        ending: impl Future<Output = ()>,
+    ) -> Result<Option<SubscribeEvent>, StreamError> {
+        // Another partition may wait until the subscriber has come as far as this boundary.
+        let report = self.report_skipped(now, true).await?;
+
+        let (session, next) = (&self.session, self.cursor.next());
+        let advancing = self
+            .boundary
+            .advance(session, &self.partition, next, self.stream);
+        let Some(pause) = advancing.await? else {
+            return Ok(None);
+        };
+        let timeout = report.map_or(pause, |time| pause.min(time.saturating_sub(now)));
+        Ok(Some(self.wait_event(false, Some(timeout), ending).await?))
     }
 
     /// Waits for the next event, at most for `timeout`. New records count as an event only if the
@@ -309,6 +334,11 @@ impl SubscribeStream<'_> {
                 self.marks = Some(TimeMarks::new(wanted, self.session.monotonic()));
                 Ok(None)
             }
+            SubscribeEvent::Frame(Some(frame)) if frame.header.kind == Kind::PASS_BOUNDARY => {
+                let answer = PassBoundary::decode_frame(&frame.header, &frame.body)?;
+                self.boundary.take_answer(answer);
+                Ok(None)
+            }
             SubscribeEvent::Frame(Some(frame)) => {
                 Err(StreamError::unexpected(frame.header.kind, "SUBSCRIBE"))
             }
@@ -349,7 +379,7 @@ impl SubscribeStream<'_> {
         };
         let read = partition.read_until(from, until, bytes_max, &memory).await;
         memory.resize(read.as_deref().map_or(0, page::bytes_of));
-        let batches = match read {
+        let mut batches = match read {
             Ok(batches) => batches,
             Err(PartitionReadError::OutOfRange { start, .. }) if start > from => {
                 self.send_gap(from, start, GapReason::RETENTION).await?;
@@ -360,6 +390,11 @@ impl SubscribeStream<'_> {
                 return Ok(Some(error.into()));
             }
         };
+        // After the read, so that the limit is that of each boundary among these records.
+        let Some(limit) = self.boundary.limit(session, partition, from) else {
+            return Ok(None);
+        };
+        batches.retain(|batch| batch.base_offset() < limit);
         if let Err(refusal) = page::check_readable(session, partition, &batches) {
             return Ok(Some(refusal));
         }

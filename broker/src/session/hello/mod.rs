@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorate_net::memory::MemoryPermit;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    ClusterIdentity, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, FEATURE_PUBLISHERS,
-    FEATURE_TIME, Hello, HelloAck, HelloReject, HybridTime, Limits, Message, REQUIRED_FEATURES,
-    ReplicaId, Text,
+    ClusterIdentity, ErrorCode, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
+    FEATURE_PUBLISHERS, FEATURE_TIME, Hello, HelloAck, HelloReject, HybridTime, Limits, Message,
+    REQUIRED_FEATURES, ReplicaId, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -159,6 +159,7 @@ fn negotiate(
             features: REQUIRED_FEATURES
                 | FEATURE_PUBLISHERS
                 | FEATURE_TIME
+                | FEATURE_BOUNDARIES
                 | service
                     .topology()
                     .cluster_id()

@@ -46,7 +46,7 @@ use quorate_protocol::{
 
 use crate::auth::Permission;
 use crate::metrics::Trace;
-use crate::partition::{AppendError, Condition, Partition, PartitionStatus};
+use crate::partition::{AppendError, BatchRoute, Condition, Partition, PartitionStatus};
 use crate::quotas::{AppendTurn, BatchPermits, Direction, ReplicaDisks};
 use crate::replication::{ProposerPermits, RaftRole};
 use crate::session::connection::{Session, open};
@@ -478,7 +478,22 @@ impl ProduceStream<'_> {
                 // These levels are answered before the commit.
                 let early = header.level <= AckLevel::LEADER;
                 let now_micros = self.session.now_micros();
+                let partitions = u32::from(header.partitions);
+                let has_ids = partitions > 0 && draft.attributes().has_ids;
+                let metadata = has_ids.then(|| self.session.service().metadata().clone());
                 let append = async move {
+                    let moved_ids = match metadata {
+                        Some(metadata) => {
+                            Box::pin(metadata.moved_ids(&partition, &draft, partitions))
+                                .await
+                                .map_err(|error| failed(error.code, &error.detail))?
+                        }
+                        None => Vec::new(),
+                    };
+                    let route = BatchRoute {
+                        partitions,
+                        moved_ids,
+                    };
                     let condition = match header.expect_newest() {
                         Some(newest) => Some(
                             partition
@@ -487,7 +502,9 @@ impl ProduceStream<'_> {
                         ),
                         None => header.expect_offset.map(Condition::End),
                     };
-                    partition.append_if(draft, condition, early, held).await
+                    partition
+                        .append_if(draft, condition, route, early, held)
+                        .await
                 };
                 self.producer_state
                     .in_flight

@@ -4,9 +4,9 @@ use quorate_protocol::{
     Access, AnswerDeliveries, AnswerLeases, Body, Bounded, ChangeGroup, ChangeJob,
     CountRemovedJobs, DefinedGroups, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode,
     GroupChangeKind, GroupChanged, GroupList, GroupMembers, GroupSet, GroupStatuses, GroupSurvey,
-    GroupWork, HoldMode, JobChanged, JobDetails, LeasesAnswered, ListGroupMembers, ListGroups,
-    ListJobs, ListParked, MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup,
-    SurveyGroup, TaggedReply, TopicName,
+    GroupWork, GrownTopics, HoldMode, JobChanged, JobDetails, LeasesAnswered, ListGroupMembers,
+    ListGroups, ListJobs, ListParked, MemberId, MemberProcesses, ParkedList, Permission,
+    RemovedJobs, SetGroup, SurveyGroup, TaggedReply, TopicName,
 };
 
 use crate::consumer_groups::JobAction;
@@ -58,6 +58,25 @@ pub(super) fn add_status(session: &Session, wanted: &DescribeGroup, reply: &mut 
         reply.add(&GroupStatuses {
             groups: Bounded::clipped([status]),
         });
+    }
+}
+
+/// Adds the boundaries of the topics in the description of a group.
+pub(super) fn add_growths(session: &Session, reply: &mut TaggedReply) {
+    let topology = session.service().topology();
+    if topology.grown_topics().next().is_none() {
+        return;
+    }
+    let Ok(GroupWork { group, .. }) = GroupWork::from_bytes(reply.reply.body.as_bytes()) else {
+        unreachable!("the reply to DESCRIBE_GROUP_WORK describes a group");
+    };
+
+    let names = group.partitions.iter().map(|at| at.topic.as_str());
+    let topics = topology.topics_matching(names).into_iter();
+    let grown = topics.filter(|topic| topic.has_grown());
+    let topics = Bounded::clipped(grown.map(|topic| topic.with_growths()));
+    if !topics.is_empty() {
+        reply.add(&GrownTopics { topics });
     }
 }
 

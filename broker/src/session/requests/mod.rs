@@ -24,9 +24,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_protocol::internal::levels::BOUNDARY_LEVEL;
 use quorate_protocol::{
-    Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, GroupChangeKind, Op,
-    OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
+    Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, GroupChangeKind,
+    GrownTopics, Op, OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
 };
 
 use crate::audit::AuditedAction;
@@ -104,6 +105,13 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
     }
     if let ClientRequest::DescribeGroupWork(wanted, _) = request {
         groups::add_status(session, wanted, reply);
+        groups::add_growths(session, reply);
+    }
+    // The field tells the client that added partitions get boundaries.
+    if let ClientRequest::AlterTopic(..) = request
+        && session.service().metadata().feature_level() >= BOUNDARY_LEVEL
+    {
+        reply.add(&GrownTopics::default());
     }
     if let ClientRequest::ListDefinedGroups(..) = request {
         groups::add_definition_details(session, reply);
@@ -267,6 +275,7 @@ async fn check_current(session: &Session, request: &ClientRequest) -> Result<(),
         request,
         R::ListTopics(..)
             | R::ListCopies(..)
+            | R::ListGrownTopics(..)
             | R::ListDefinedGroups(..)
             | R::ListAccessRules(..)
             | R::TestAccess(..)
@@ -387,6 +396,8 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ResetGroup(r, rpc) => rpc.reply(&group_moves::execute(at, r, MoveKind::Reset).await?),
         R::ReplayGroup(r, rpc) => rpc.reply(&group_moves::execute(at, r, MoveKind::Replay).await?),
         R::RestoreGroupOwner(r, rpc) => rpc.reply(&at.metadata.restore_group_owner(r).await?),
+        R::ListGrownTopics(r, rpc) => rpc.reply(&topics::list_grown(session, r)),
+        R::RestoreGrowths(r, rpc) => rpc.reply(&at.metadata.restore_growths(r).await?),
         R::CheckGroupRights(r, rpc) => rpc.reply(&checks::group_rights(session, r).await?),
         R::CheckGrowth(r, rpc) => rpc.reply(&checks::growth(session, r)?),
         R::AnswerDeliveries(r, rpc) => {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
-    DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, ListTopicPage, MetadataReply,
-    MetadataRequest, OmittedTopic, PartitionId, Permission, RecordsDeleted, Start, TaggedReply,
-    Text, TopicAltered, TopicCensus, TopicCreated, TopicDeleted, TopicDescription, TopicList,
-    TopicName, TopicOrigin, TopicPatterns, is_pattern, rpc, similar_names,
+    DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, GrownTopics, ListCopies, ListTopicPage,
+    MetadataReply, MetadataRequest, OmittedTopic, PartitionId, Permission, RecordsDeleted, Start,
+    TaggedReply, Text, TopicAltered, TopicCensus, TopicCreated, TopicDeleted, TopicDescription,
+    TopicList, TopicName, TopicOrigin, TopicPatterns, is_pattern, rpc, similar_names,
 };
 
 use crate::metadata;
@@ -282,6 +282,15 @@ pub(super) fn list_copies(session: &Session, wanted: &ListCopies) -> CopyList {
     service
         .metadata()
         .list_copies(wanted.after.as_str(), is_shown)
+}
+
+pub(super) fn list_grown(session: &Session, wanted: &ListTopicPage) -> GrownTopics {
+    let service = session.service();
+    let topology = service.topology();
+    let is_shown = session.visibility(topology.access_rules());
+    service
+        .metadata()
+        .list_grown(wanted.after.as_str(), is_shown)
 }
 
 pub(super) async fn describe(

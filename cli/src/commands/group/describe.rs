@@ -89,7 +89,42 @@ fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
         head.extend(["WAITING", "RUNNING", "DELAYED"]);
     }
     let rows = group.partitions.iter().map(|at| row(at, &names, is_queue));
-    output.table(&head, rows.collect())
+    output.table(&head, rows.collect())?;
+
+    let is_by_key = group
+        .settings
+        .get("order")
+        .is_some_and(|order| order == "key");
+    for at in group
+        .partitions
+        .iter()
+        .filter(|at| !at.waits_for.is_empty())
+    {
+        output.line(describe_wait(at, is_by_key))?;
+    }
+    Ok(())
+}
+
+/// Says which records from before a growth of the topic a partition waits for.
+fn describe_wait(at: &GroupPartitionView, is_by_key: bool) -> String {
+    let topic = &at.topic;
+    let ranges = at.waits_for.iter().map(|older| {
+        let (partition, first, last) = (older.partition, older.from, older.until - 1);
+        format!("{topic}/{partition} at offsets {first} to {last}")
+    });
+    let ranges = ranges.collect::<Vec<_>>().join(", ");
+
+    if is_by_key {
+        format!(
+            "In {topic}/{}, a key waits for its older records in {ranges}",
+            at.partition
+        )
+    } else {
+        format!(
+            "{topic}/{} waits for the older records in {ranges}",
+            at.partition
+        )
+    }
 }
 
 /// What identifies the process of a member. Clients choose their names, with any characters.

@@ -25,9 +25,12 @@ pub(crate) struct Arguments {
     connection: ConnectionOptions,
     #[command(flatten)]
     options: ChangeOptions,
-    /// Number of partitions; it can only grow, and keys change partitions
+    /// Number of partitions; it can only grow, best to a multiple of the present one
     #[arg(long, value_name = "N")]
     partitions: Option<u32>,
+    /// Add the partitions even if that is refused for a backlog, message ids or delayed jobs
+    #[arg(long)]
+    force: bool,
     /// Number of brokers that store each partition
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
@@ -117,12 +120,12 @@ async fn set(
     let name = &arguments.name;
     let options = &arguments.options;
     if options.dry_run {
-        let altered = alter(name, changes, true, settings).await?;
+        let altered = alter(arguments, changes, true, settings).await?;
         return show(&altered, changes, "would change", output);
     }
 
     if !options.yes {
-        let mut planned = alter(name, changes, true, settings).await?;
+        let mut planned = alter(arguments, changes, true, settings).await?;
         if !planned.effects.is_empty() {
             let effects = planned.effects.extract_if(.., |effect| is_loss(effect));
             let losses: Vec<_> = effects.collect();
@@ -134,7 +137,7 @@ async fn set(
         }
     }
 
-    let altered = alter(name, changes, false, settings).await?;
+    let altered = alter(arguments, changes, false, settings).await?;
     show(&altered, changes, "changed", output)
 }
 
@@ -145,11 +148,12 @@ fn is_loss(effect: &str) -> bool {
 }
 
 async fn alter(
-    name: &str,
+    arguments: &Arguments,
     changes: &[(&str, String)],
     dry_run: bool,
     settings: &Settings,
 ) -> Result<AlteredTopic, Failure> {
+    let name = &arguments.name;
     let work = async |client: &Client| {
         if changes.iter().any(|(option, _)| *option == "partitions") {
             refuse_read_only(client, name).await?;
@@ -157,6 +161,9 @@ async fn alter(
         let mut request = client.admin().alter_topic(name);
         for (option, value) in changes {
             request = request.set(option, value);
+        }
+        if arguments.force {
+            request = request.force();
         }
         if dry_run {
             request = request.dry_run();

@@ -9,6 +9,7 @@ mod consumers;
 mod copies;
 mod fault_injector;
 mod fault_plan;
+mod growth;
 mod handlings;
 mod http;
 mod jobs;

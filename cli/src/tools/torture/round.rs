@@ -21,6 +21,7 @@ use crate::tools::torture::client_tasks::ClientTasks;
 use crate::tools::torture::consumers::{RECONNECTING_SUBSCRIBER, STEADY_SUBSCRIBER};
 use crate::tools::torture::fault_injector::FaultInjector;
 use crate::tools::torture::fault_plan::{FaultPlan, InjectedFault};
+use crate::tools::torture::growth::GrowingTopic;
 use crate::tools::torture::handlings::HandledCounts;
 use crate::tools::torture::http::gateways::Gateways;
 use crate::tools::torture::http::subscribers::{EVENT_SUBSCRIBER, SOCKET_SUBSCRIBER};
@@ -378,12 +379,21 @@ impl<'a> RoundRunner<'a> {
             self.moving = Some(MovingTopic::create(topic, self.arguments.brokers).await?);
         }
 
+        // Beside another version, the cluster may lack the feature level for boundaries.
+        let mut growing = match self.other {
+            None => Some(GrowingTopic::create(topic, self.arguments.brokers).await?),
+            Some(_) => None,
+        };
+
         let begin = clock::now();
         let is_unfinished = |power: &PowerSupply| !power.has_covered_all();
         while clock::since(begin) < time || self.power.as_ref().is_some_and(is_unfinished) {
             self.change_version().await?;
             if let Some(moving) = &mut self.moving {
                 moving.unbalance().await;
+            }
+            if let Some(growing) = &mut growing {
+                growing.grow().await;
             }
 
             let all_down = match &mut self.power {
@@ -405,6 +415,9 @@ impl<'a> RoundRunner<'a> {
         while self.change_version().await? {}
         if let Some(moving) = self.moving.take() {
             self.balancer_rounds = moving.finish().await?;
+        }
+        if let Some(growing) = growing {
+            growing.finish().await?;
         }
         Ok(())
     }

@@ -39,6 +39,7 @@ fn feed() -> Feed {
         when_slow: WhenSlow::Pause,
         counted_for: None,
         marks_within: Duration::ZERO,
+        group: None,
         backlog: BacklogWatch::default(),
         tombstones: ExpiredTombstones::default(),
         progress: FeedProgress {

@@ -41,6 +41,10 @@ impl FreeRecords {
         self.keys.as_ref()
     }
 
+    pub(super) const fn keys_mut(&mut self) -> Option<&mut KeyOrder> {
+        self.keys.as_mut()
+    }
+
     /// See [`KeyOrder::set_running`].
     pub(super) fn set_running(&mut self, running: BTreeSet<Offset>) {
         if let Some(keys) = &mut self.keys {

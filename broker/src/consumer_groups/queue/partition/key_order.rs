@@ -2,15 +2,17 @@
 //! each key. No I/O.
 //!
 //! A record is leased only if all earlier records of its key are settled or in the same lease, and
-//! no later one is running.
+//! no later one is running. That includes the earlier ones in the parents of the partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
+use std::time::Duration;
 
-use quorate_protocol::{Offset, RangeSet};
+use quorate_protocol::{OLDER_KEYS_MAX, Offset, RangeSet};
 
 use crate::consumer_groups::queue::member_load::LeaseLimits;
-use crate::consumer_groups::strategy::events::KeyHash;
+use crate::consumer_groups::queue::partition::older_keys::HeldKeys;
+use crate::consumer_groups::strategy::events::{KeyHash, OlderKeys};
 
 /// Maximum records whose keys are tracked. If all of them wait for earlier records of their keys,
 /// later records are blocked too.
@@ -38,6 +40,7 @@ pub(super) struct KeyOrder {
     /// The first record whose key was not read.
     end: Offset,
     reading: bool,
+    pub(super) held: HeldKeys,
 }
 
 impl KeyOrder {
@@ -81,8 +84,39 @@ impl KeyOrder {
         Some(self.end)
     }
 
-    pub(super) const fn is_reading(&self) -> bool {
-        self.reading
+    pub(super) fn is_reading(&self) -> bool {
+        self.reading || self.held.awaits_first_answer()
+    }
+
+    /// Frees the keys that no longer wait for the parents of a stretch.
+    pub(super) fn parents_answered(&mut self, now: Duration, start: Offset, older: OlderKeys) {
+        match self.held.answered(now, start, older) {
+            Some(freed) => {
+                let firsts: Vec<_> = freed.iter().filter_map(|key| self.next_of(*key)).collect();
+                self.ready.extend(firsts);
+            }
+            None => {
+                let firsts = self.keys.range(start..);
+                let firsts = firsts.filter(|(at, key)| key.is_some() && self.is_next(**at, **key));
+                let firsts: Vec<_> = firsts.map(|(offset, _)| *offset).collect();
+                self.ready.extend(firsts);
+            }
+        }
+    }
+
+    /// The keys of the unsettled records below an offset, unless some are not read or they are too
+    /// many.
+    pub(super) fn below(&self, end: Offset) -> OlderKeys {
+        if !self.has_read(end) {
+            return None;
+        }
+        let mut keys = BTreeSet::new();
+        for key in self.keys.range(..end).filter_map(|(_, key)| *key) {
+            if keys.insert(key) && keys.len() > OLDER_KEYS_MAX {
+                return None;
+            }
+        }
+        Some(keys)
     }
 
     /// Whether the keys of all records before `end` were read.
@@ -154,11 +188,11 @@ impl KeyOrder {
         self.out_of_turn = running;
     }
 
-    /// The first unsettled record of a key.
+    /// The first unsettled record of a key, unless that waits for a parent.
     fn next_of(&self, key: NonZeroU64) -> Option<Offset> {
         let mut of_key = self.by_key.range((key, Offset::ZERO)..);
         let (found, offset) = of_key.next()?;
-        (*found == key).then_some(*offset)
+        (*found == key && !self.held.holds(key, *offset)).then_some(*offset)
     }
 
     /// Call when records have become free again.
@@ -285,7 +319,7 @@ impl KeyOrder {
             .range((*key, first.next())..)
             .take_while(|(other, _)| other == key);
         for (_, offset) in later.take(usize::try_from(most).expect("a run is below `RUN_MAX`")) {
-            if !free.contains(*offset) {
+            if !free.contains(*offset) || self.held.holds(*key, *offset) {
                 return;
             }
             leased.insert(*offset, offset.next());

@@ -38,6 +38,7 @@ mod lease_times;
 mod member_leases;
 mod missed;
 mod next_lease;
+mod older_keys;
 mod receipt_leases;
 mod receipts;
 mod rewind;
@@ -60,7 +61,7 @@ use crate::consumer_groups::queue::partition::receipt_leases::ReceiptLease;
 use crate::consumer_groups::queue::retry_time::AttemptEnd;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{
-    KeysRead, Led, NO_STREAM, StreamNumber, WorkCounts,
+    KeysRead, Led, NO_STREAM, OlderKeys, StreamNumber, WorkCounts,
 };
 use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
 use crate::partition::cursors::{CursorChange, GroupCursor};
@@ -617,8 +618,13 @@ impl QueuePartition {
 
     /// Applies the keys that were read from `from` on.
     pub(super) fn keys_read(&mut self, now: Duration, from: Offset, read: &KeysRead) {
+        if let KeysRead::BehindBoundary { start, .. } = read
+            && let Some(keys) = self.free.keys_mut()
+        {
+            keys.held.begin_stretch(*start);
+        }
         match read {
-            KeysRead::Keys(hashes) => {
+            KeysRead::Keys(hashes) | KeysRead::BehindBoundary { keys: hashes, .. } => {
                 // The read may have returned records that this partition has not seen yet.
                 let known =
                     usize::try_from(self.timed_below.distance_from(from)).unwrap_or(usize::MAX);
@@ -633,11 +639,28 @@ impl QueuePartition {
         self.free.stop_reading();
     }
 
+    /// The start of a stretch whose parents are to be asked now.
+    pub(super) fn take_question(&mut self, now: Duration) -> Option<Offset> {
+        self.free.keys_mut()?.held.take_question(now)
+    }
+
+    pub(super) fn parents_answered(&mut self, now: Duration, start: Offset, older: OlderKeys) {
+        if let Some(keys) = self.free.keys_mut() {
+            keys.parents_answered(now, start, older);
+        }
+    }
+
+    /// The keys of the records below an offset that the log does not have as settled.
+    pub(super) fn keys_below(&self, below: Offset) -> OlderKeys {
+        self.free.keys().filter(|_| self.is_loaded())?.below(below)
+    }
+
     /// When the partition needs its next visit.
     pub(super) fn next_change(&self, now: Duration, wall_start: Duration) -> Option<Duration> {
         let waiting = self.failed.next_due();
         let paused = Some(self.paused_until).filter(|until| *until > now);
-        [waiting, paused, self.next_delay_change(wall_start)]
+        let asking = self.free.keys().and_then(|keys| keys.held.next_question());
+        [waiting, paused, asking, self.next_delay_change(wall_start)]
             .into_iter()
             .flatten()
             .min()

@@ -28,7 +28,7 @@ use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{
-    Action, JoinRefusal, Joining, Led, NO_STREAM, Ownership, PartitionKey, QueueEvent,
+    Action, JoinRefusal, Joining, Led, NO_STREAM, OlderKeys, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{FirstJobs, JobChange, JobFilter, JobRefusal};
@@ -84,6 +84,8 @@ pub(crate) enum Input {
     Count(CountsSender),
     Jobs(PartitionKey, JobFilter, oneshot::Sender<FirstJobs>),
     ChangeJob(JobRequest),
+    /// Asks for [`Strategy::older_keys`].
+    OlderKeys(PartitionKey, Offset, oneshot::Sender<OlderKeys>),
     /// Asks for [`Strategy::retry_attempts_max`].
     RetryTurn(oneshot::Sender<u32>),
     /// Answers given with receipts. `unused` receives those that had no effect, and `stored` the
@@ -385,6 +387,10 @@ impl Dispatcher {
                 // The request may have timed out.
                 let _ = answer.send(self.jobs(now, partition, &filter));
             }
+            Input::OlderKeys(partition, below, answer) => {
+                // The request may have timed out.
+                let _ = answer.send(self.strategy.older_keys(partition, below));
+            }
             Input::RetryTurn(answer) => {
                 // The request may have timed out.
                 let _ = answer.send(self.strategy.retry_attempts_max(now));
@@ -479,6 +485,7 @@ impl Dispatcher {
             } => self.send(stream, &Unassign { assignment, code }),
             Action::Lease(lease) => self.read_lease(lease),
             Action::ReadKeys { partition, from } => self.read_keys(partition, from),
+            Action::AskParents { partition, start } => self.ask_parents(partition, start),
             Action::Await { partition, above } => self.wait_for_records(partition, above),
             Action::Answer {
                 stream: NO_STREAM,

@@ -108,7 +108,7 @@ impl Dispatcher {
         let is_queue = self.group.settings.order != GroupOrder::Partition;
         for topic in topics {
             let consumed = is_wanted(topic) && !(is_queue && topic.settings.is_compacted());
-            for (number, _) in (0..).zip(&topic.partitions) {
+            for number in 0..topic.shown_partitions() {
                 let key = (topic.id, PartitionId::new(number));
                 if consumed {
                     found.cluster.push((key, topic.name.as_str().to_owned()));

@@ -1,6 +1,8 @@
 //! Runs the log reads of a work queue: leased records, keys, delivery times, and waits for new
 //! records.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::{Message, Offset};
@@ -9,9 +11,14 @@ use tokio::sync::mpsc;
 use crate::consumer_groups::log::{delivery_times, lease_reads};
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
 use crate::consumer_groups::strategy::events::{
-    Lease, LeaseResult, PartitionKey, QueueEvent, StreamNumber,
+    KeysRead, Lease, LeaseResult, PartitionKey, QueueEvent, StreamNumber,
 };
+use crate::metadata::Metadata;
+use crate::partition::Partition;
 use crate::quotas::Throttle;
+
+/// How long a read of keys waits for the metadata to have a boundary of the log.
+const METADATA_WAIT: Duration = Duration::from_secs(1);
 
 /// The outcome of a read that a work queue has requested.
 pub(super) enum ReadOutcome {
@@ -142,12 +149,36 @@ impl Dispatcher {
         let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
+        let metadata = self.groups.shared.parts.metadata.clone();
         self.reads.spawn(async move {
             ReadOutcome::Event(QueueEvent::Keys {
                 partition: key,
                 term,
                 from,
-                read: lease_reads::read_keys(&partition, from).await,
+                read: read_keys_of_stretch(&metadata, &partition, from).await,
+            })
+        });
+    }
+
+    pub(super) fn ask_parents(&mut self, key: PartitionKey, start: Offset) {
+        let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
+            return;
+        };
+        let (groups, group) = (self.groups.clone(), self.group.id);
+        self.reads.spawn(async move {
+            let metadata = &groups.shared.parts.metadata;
+            let keys = match metadata.stretch(&partition, start) {
+                Some(stretch) => {
+                    let mut parents = metadata.parents(&partition, stretch);
+                    groups.older_keys(group, key.0, &mut parents).await
+                }
+                None => None,
+            };
+            ReadOutcome::Event(QueueEvent::OlderKeys {
+                partition: key,
+                term,
+                start,
+                keys,
             })
         });
     }
@@ -185,6 +216,36 @@ impl Dispatcher {
                 term,
             }
         });
+    }
+}
+
+/// Reads keys up to the next boundary.
+async fn read_keys_of_stretch(
+    metadata: &Metadata,
+    partition: &Partition,
+    from: Offset,
+) -> KeysRead {
+    let mut keys = match lease_reads::read_keys(partition, from).await {
+        KeysRead::Keys(keys) => keys,
+        failed => return failed,
+    };
+
+    // After the read, so that the stretch ends at each boundary among those records.
+    let stretch = || metadata.stretch(partition, from);
+    let mut changes = metadata.watch();
+    let waiting = async { while stretch().is_none() && changes.changed().await.is_ok() {} };
+    let waited = tokio::time::timeout(METADATA_WAIT, waiting).await;
+    let Some(stretch) = waited.ok().and_then(|()| stretch()) else {
+        return KeysRead::Failed;
+    };
+
+    keys.truncate(usize::try_from(stretch.end.distance_from(from)).unwrap_or(usize::MAX));
+    match stretch.partitions {
+        0 => KeysRead::Keys(keys),
+        _ => KeysRead::BehindBoundary {
+            start: stretch.start,
+            keys,
+        },
     }
 }
 

@@ -7,7 +7,7 @@ use quorate_copy::{
     AccessPoint, Files, GroupPoint, QuotaPoint, RevocationPoint, RulePoint, TopicPoint,
     TopicQuotaPoint,
 };
-use quorate_protocol::{GroupId, GroupTag, TopicId};
+use quorate_protocol::{GroupId, GroupTag, Growths, TopicId};
 
 /// A Raft group, which names the directory of a log.
 pub(super) type LogName = (GroupId, GroupTag);
@@ -22,6 +22,7 @@ pub(super) fn topics(survivor: &Survivor) -> Vec<(TopicPoint, Vec<LogName>)> {
             id: TopicId::new((u128::from(log.1.get()) << 64) | u128::from(log.0.get())),
             replicas: 0,
             settings: survivor.settings_of_unnamed(log),
+            growths: Growths::default(),
             partitions: Vec::new(),
             files: Files::default(),
         };
@@ -42,6 +43,7 @@ fn named(topic: &Topic) -> (TopicPoint, Vec<LogName>) {
         id: topic.id,
         replicas: u32::try_from(replicas).unwrap_or_default(),
         settings: topic.settings,
+        growths: Growths::clone(&topic.growths),
         partitions: Vec::new(),
         files: Files::default(),
     };

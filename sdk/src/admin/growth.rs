@@ -1,0 +1,164 @@
+//! Refuses to add partitions where that would break the order of keys or the window of ids, or
+//! would stop a work queue. `protocol/src/boundaries.rs` has the rule.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_protocol::quantity::counted;
+use quorate_protocol::{
+    ErrorCode, Growths, OLDER_KEYS_MAX, Offset, Outcome, PartitionId, TopicSettings,
+};
+
+use crate::admin::{Admin, GroupDescription};
+use crate::config::ReadOptions;
+use crate::error::{Error, Result};
+use crate::position::Start;
+use crate::reader::Read;
+
+/// The other keys of a parent are left for its running and failing jobs.
+const DELAYED_JOBS_MAX: u64 = OLDER_KEYS_MAX as u64 / 2;
+
+/// Records from before a topic got more partitions, which a group has to settle first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OlderRecords {
+    /// Their partition.
+    pub partition: PartitionId,
+    /// The first of them that is not settled.
+    pub from: Offset,
+    /// The offset after the last one.
+    pub until: Offset,
+}
+
+impl Admin {
+    /// `has_boundaries`: the cluster has the feature level for them.
+    pub(super) async fn check_added_partitions(
+        &self,
+        topic: &str,
+        settings: &TopicSettings,
+        has_boundaries: bool,
+    ) -> Result<()> {
+        let groups = match self.groups_of(topic).await {
+            // Then only a delay is at stake, which must not keep the topic's owner from growing it.
+            Err(error) if has_boundaries && error.code() == ErrorCode::AUTHORIZATION_FAILED => {
+                return Ok(());
+            }
+            groups => groups?,
+        };
+
+        let (problem, remedy) = if has_boundaries {
+            let problem = groups.iter().find_map(|group| delayed_jobs(group, topic));
+            (problem, "wait until they have run")
+        } else {
+            let problem = match groups.iter().find_map(|group| ordered_lag(group, topic)) {
+                None => self.recent_ids(topic, settings).await?,
+                found => found,
+            };
+            (
+                problem,
+                "finish the upgrade with `quorate cluster finalize`",
+            )
+        };
+        let Some(problem) = problem else {
+            return Ok(());
+        };
+
+        let message = format!("{topic} cannot get more partitions now: {problem}");
+        Err(Error::new(ErrorCode::PRECONDITION_FAILED, message)
+            .with_outcome(Outcome::NotApplied)
+            .with_help(format!("{remedy}, or use `quorate topic set --force`")))
+    }
+
+    /// The groups that lag somewhere and have consumed this topic.
+    async fn groups_of(&self, topic: &str) -> Result<Vec<GroupDescription>> {
+        let mut groups = Vec::new();
+        for group in self.partial_groups().await?.found {
+            if group.lag > 0 && group.topics.iter().any(|name| name == topic) {
+                match self.partial_group(&group.name).await {
+                    Ok(described) => groups.push(described.found),
+                    Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(groups)
+    }
+
+    /// Looks at one page of the records in the window of ids.
+    async fn recent_ids(&self, topic: &str, settings: &TopicSettings) -> Result<Option<String>> {
+        if settings.dedup_window_ms == 0 || settings.dedup_ids_max == 0 {
+            return Ok(None);
+        }
+        let window = Duration::from_millis(settings.dedup_window_ms);
+        let read = Read::with_options(&self.handle, topic, ReadOptions::default());
+        let page = read.from(Start::Ago(window)).await?;
+
+        let verb = match page.records.iter().any(|record| record.id.is_some()) {
+            true => "has",
+            false if page.next.is_some() => "may have",
+            false => return Ok(None),
+        };
+        Ok(Some(format!(
+            "it {verb} message ids from the last {window:?}, and a repeated one would be stored twice"
+        )))
+    }
+}
+
+fn order(group: &GroupDescription) -> &str {
+    let order = group.settings.get("order");
+    order.map_or("partition", String::as_str)
+}
+
+fn ordered_lag(group: &GroupDescription, topic: &str) -> Option<String> {
+    let in_topic = group.partitions.iter().filter(|at| at.topic == topic);
+    let lag: u64 = in_topic.map(|at| at.lag).sum();
+    (lag > 0 && order(group) != "none").then(|| {
+        let (name, records) = (&group.name, counted(lag, "record"));
+        format!("group {name} lags by {records}, which newer ones of their keys could overtake")
+    })
+}
+
+fn delayed_jobs(group: &GroupDescription, topic: &str) -> Option<String> {
+    let mut in_topic = group.partitions.iter().filter(|at| at.topic == topic);
+    in_topic.find_map(|at| {
+        let (name, partition, delayed) = (&group.name, at.partition, at.jobs?.delayed);
+        (order(group) == "key" && delayed > DELAYED_JOBS_MAX).then(|| {
+            format!(
+                "group {name} has {delayed} delayed jobs in partition {partition}, and with more \
+                 than {DELAYED_JOBS_MAX} the new partitions may wait for them; \
+                 `quorate group jobs {name}` lists them"
+            )
+        })
+    })
+}
+
+/// Notes in each partition of a group which older records it waits for.
+pub(super) fn note_waits(group: &mut GroupDescription, grown: &BTreeMap<String, Growths>) {
+    let is_by_key = order(group) == "key";
+    if grown.is_empty() || order(group) == "none" {
+        return;
+    }
+    let positions = group.partitions.iter();
+    let positions = positions.map(|at| ((at.topic.clone(), at.partition), at.committed));
+    let positions: BTreeMap<_, _> = positions.collect();
+
+    for at in group.partitions.iter_mut().filter(|at| at.lag > 0) {
+        let Some(growths) = grown.get(&at.topic) else {
+            continue;
+        };
+        // In key order, any unsettled record may be the one that waits.
+        let last = Offset::new(at.tail.get().saturating_sub(1));
+        let stretch = growths.stretch(at.partition, if is_by_key { last } else { at.committed });
+
+        let parents = growths.parents(at.partition, stretch).into_iter();
+        let unfinished = parents.filter_map(|(partition, until)| {
+            let from = *positions.get(&(at.topic.clone(), partition))?;
+            (from < until).then_some(OlderRecords {
+                partition,
+                from,
+                until,
+            })
+        });
+        at.waits_for = unfinished.collect();
+    }
+}
