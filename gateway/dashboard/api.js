@@ -1,6 +1,10 @@
 // Requests to the broker that serves this page.
 
 export const PROXY_LOGIN = "proxy login";
+/** A list waits some seconds for a missing broker. */
+const READ_TIMEOUT_MS = 15_000;
+/** Longer than the brokers take to say that a change has failed. */
+const CHANGE_TIMEOUT_MS = 40_000;
 
 /** An error response, or no response at all (`status` 0). */
 export class Problem extends Error {
@@ -16,40 +20,43 @@ export class Problem extends Error {
   }
 }
 
-/** Sends a request and returns the JSON of its response. Throws a `Problem`. */
+/** Sends a request and returns the JSON of its response. Throws a `Problem`, unless it is aborted. */
 export async function call(method, path, { body, signal } = {}) {
+  const isChange = method !== "GET";
+  const timeout = AbortSignal.timeout(isChange ? CHANGE_TIMEOUT_MS : READ_TIMEOUT_MS);
   const headers = { accept: "application/json" };
   if (body !== undefined) headers["content-type"] = "application/json";
-  const response = await request(path, {
-    method,
-    headers,
-    signal,
-    body: body === undefined ? undefined : JSON.stringify(body),
-  });
-  return response.status === 204 ? null : response.json();
-}
-
-/** Like `fetch`, but throws every failure except an abort as a `Problem`. */
-export async function request(path, options) {
   let response;
   try {
-    response = await fetch(path, { credentials: "same-origin", cache: "no-store", redirect: "manual", ...options });
-  } catch (error) {
-    if (error.name === "AbortError") throw error;
+    response = await fetch(path, {
+      method,
+      headers,
+      body: JSON.stringify(body),
+      signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+      credentials: "same-origin",
+      cache: "no-store",
+      redirect: "manual",
+    });
+    if (response.ok) return response.status === 204 ? null : await response.json();
+  } catch {
+    signal?.throwIfAborted();
     throw new Problem(0, {
       title: "No response",
       detail: `The broker at ${location.host} does not respond.`,
-      outcome: options.method === "POST" ? "unknown" : undefined,
+      outcome: isChange ? "unknown" : undefined,
     });
   }
-  if (response.ok) return response;
+
   // A login proxy redirects when its session has ended, or sends a 401 without a `code`.
-  const body = await response.json().catch(() => null) ?? {};
-  if (response.type === "opaqueredirect" || (response.status === 401 && !body.code && !body.error?.code)) {
+  const refusal = await response.json().catch(() => null) ?? {};
+  if (response.type === "opaqueredirect" || (response.status === 401 && !refusal.code && !refusal.error?.code)) {
     throw new Problem(401, { code: PROXY_LOGIN, detail: "The login at the proxy has ended." });
   }
-  throw new Problem(response.status, body);
+  throw new Problem(response.status, refusal);
 }
+
+/** What the user may do with a `{topic}` or a `{group}`. */
+export const rightsOn = (subject, signal) => call("GET", `/dashboard/rights?${new URLSearchParams(subject)}`, { signal });
 
 export const groupPath = (group) => `/v1/groups/${encodeURIComponent(group)}`;
 export const topicPath = (topic) => `/v1/topics/${encodeURIComponent(topic)}`;

@@ -2,12 +2,13 @@
 import { Balance } from "./balance.js";
 import { Brokers } from "./brokers.js";
 import { Clients } from "./clients.js";
+import { OldNote } from "./freshness.js";
 import { Group } from "./group.js";
 import { Groups } from "./groups.js";
 import { Header, mayOpen } from "./header.js";
 import { History } from "./history.js";
 import { Component, html, render } from "./html.js";
-import { Login } from "./login.js";
+import { FailedLink, Login } from "./login.js";
 import { Overview } from "./overview.js";
 import { Pulse } from "./pulse.js";
 import { Quotas } from "./quotas.js";
@@ -46,10 +47,13 @@ class App extends Component {
 
   render(_, { route }) {
     const { pulse } = this;
+    if (route.path[0] === "login") return html`<${FailedLink} status=${route.path[1]} caller=${pulse.now?.caller} />`;
     if (pulse.problem?.status === 401) return html`<${Login} loggedOut=${pulse.loggedOut} problem=${pulse.problem} />`;
     return html`
       <${Header} pulse=${pulse} route=${route} redraw=${() => this.forceUpdate()} />
-      <main class=${pulse.problem && "stale"}>${pulse.now && this.view(route)}</main>
+      <main class=${pulse.isCurrent ? "" : "stale"}>
+        ${pulse.now && html`<${OldNote} arrival=${pulse.arrival} /><${Boundary} route=${route}>${this.view(route)}<//>`}
+      </main>
     `;
   }
 
@@ -58,6 +62,20 @@ class App extends Component {
     if (!mayOpen(this.pulse.now.caller, place)) return html`<${NotAllowed} caller=${this.pulse.now.caller} />`;
     const View = (name && DETAILS[place]) ?? VIEWS[place] ?? Overview;
     return html`<${View} key=${name} name=${name} pulse=${this.pulse} route=${route} />`;
+  }
+}
+
+/** Keeps an exception in one view from stopping the page. */
+class Boundary extends Component {
+  componentDidCatch(error) {
+    console.error(error);
+    this.setState({ error, failed: this.props.route });
+  }
+
+  render({ route, children }, { error, failed }) {
+    return failed !== route ? children : html`
+      <h1 tabindex="-1">This view cannot be shown</h1>
+      <p class="empty">Check its address, or open another view. The error was: ${error.message}</p>`;
   }
 }
 

@@ -4,7 +4,6 @@ import { count, plural } from "./format.js";
 import { GroupTable, Incomplete } from "./groups.js";
 import { html } from "./html.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 import { link } from "./route.js";
 
 const NAMED = 5;
@@ -49,15 +48,14 @@ export class LaggingGroups extends PolledView {
 
   render(_, { found, problem }) {
     const lagging = (found?.groups ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag);
-    const failed = problem && problem.status !== 0;
-    if (!failed && !found?.groups.length && !found?.incomplete) return null;
+    if (!problem && !found?.groups.length && !found?.incomplete) return null;
     return html`
       <section class="lagging">
         <h2>Groups that lag</h2>
-        ${failed && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+        ${this.status()}
         <${Incomplete} found=${found} />
         ${lagging.length > 0 && html`<${GroupTable} groups=${lagging.slice(0, NAMED)} />`}
-        ${lagging.length === 0 && !failed && !found.incomplete && html`<p class="quiet">No group is behind.</p>`}
+        ${lagging.length === 0 && !problem && !found.incomplete && html`<p class="quiet">No group is behind.</p>`}
         ${lagging.length > NAMED && html`
           <p><a href=${link(["groups"])}>${plural(lagging.length - NAMED, "more group lags", "more groups lag")}</a></p>`}
       </section>`;

@@ -2,7 +2,7 @@
 import { Replica, ReplicaLegend } from "./replicas.js";
 import { bytes, count, duration, plural, until } from "./format.js";
 import { html } from "./html.js";
-import { link } from "./route.js";
+import { TopicLink } from "./topic-link.js";
 
 const STATES = {
   up: "up", suspect: "not responding", down: "down", draining: "draining", catching_up: "catching up",
@@ -20,7 +20,7 @@ export function Brokers({ pulse }) {
     <${BrokerTable} cluster=${cluster} full />
     <section>
       <h2>Leaders and replicas</h2>
-      <${Leaders} cluster=${cluster} />
+      <${Leaders} pulse=${pulse} cluster=${cluster} />
     </section>`;
 }
 
@@ -88,7 +88,7 @@ function offset(us) {
 }
 
 /** A row per topic, a column per broker, and a dot per replica. */
-function Leaders({ cluster }) {
+function Leaders({ pulse, cluster }) {
   const partitions = cluster.partition_list;
   if (partitions.length === 0 && cluster.partitions.total > 0) {
     return html`<p class="quiet">There are too many partitions to show here. Open a topic to see its partitions.</p>`;
@@ -100,7 +100,7 @@ function Leaders({ cluster }) {
       <thead><tr><th>Topic</th>${cluster.brokers.map((broker) => html`<th>${broker.name}</th>`)}</tr></thead>
       <tbody>${[...topics].map(([topic, partitions]) => html`
         <tr key=${topic}>
-          <th scope="row"><a href=${link(["topics", topic, "partitions"])}>${topic}</a></th>
+          <th scope="row"><${TopicLink} pulse=${pulse} name=${topic} tab="partitions">${topic}<//></th>
           ${cluster.brokers.map(({ id }) => html`<td>${partitions
             .filter((partition) => partition.replicas.includes(id))
             .map((partition) => html`<${Replica} ...${{ cluster, partition, broker: id }} />`)}</td>`)}

@@ -4,34 +4,23 @@ import { nameOf } from "./health.js";
 import { html } from "./html.js";
 import { Table } from "./listing.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 
 const HEAD = ["Principal", "Client id", "Version", "Address", "Broker", "Age", "Round trip", "In", "Out", "Waits for"];
 const none = () => html`<span class="quiet">–</span>`;
 
 /** The brokers look for the text `wanted`, because a list has only the busiest connections. */
 export class Connections extends PolledView {
-  #isLoading = false;
-
   get path() {
     return `/v1/cluster/clients?${new URLSearchParams({ filter: this.props.wanted })}`;
   }
 
-  /** A response takes a second, and several if a broker is down. */
-  async load() {
-    if (this.#isLoading) return;
-    this.#isLoading = true;
-    await super.load();
-    this.#isLoading = false;
-  }
-
-  render({ pulse }, { found, problem }) {
+  render({ pulse }, { found }) {
     const name = (id) => nameOf(pulse.now.cluster, id);
     return html`
       <section class="connections">
         ${found && html`<${PublishWaits} waits=${found.publish_waits} name=${name} />`}
         <h2>Connections</h2>
-        ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+        ${this.status()}
         ${found?.unanswered.map(({ broker, reason }) => html`
           <p class="warn">The connections of ${name(broker)} are missing: ${reason}</p>`)}
         ${found?.matching === 0 && html`<p class="quiet">No connection matches.</p>`}

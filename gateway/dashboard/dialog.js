@@ -2,7 +2,10 @@
 import { Component, html } from "./html.js";
 import { ProblemNote } from "./problem.js";
 
-/** `act` runs on submit and may throw a `Problem`. `close` is called on success and on cancel. */
+/**
+ * `act` runs on submit and may throw a `Problem`. `close` is called on success and on cancel. A
+ * request cannot be taken back, so the dialog stays open until it has a result.
+ */
 export class Dialog extends Component {
   state = { busy: false, problem: null };
 
@@ -23,13 +26,15 @@ export class Dialog extends Component {
 
   render({ title, verb, danger, ready = true, close, children }, { busy, problem }) {
     return html`
-      <dialog aria-label=${title} onClose=${close} ref=${(element) => { this.element = element; }}>
+      <dialog aria-label=${title} onClose=${close} closedby=${busy ? "none" : "closerequest"}
+              onCancel=${(event) => busy && event.preventDefault()} ref=${(element) => { this.element = element; }}>
         <form onSubmit=${(event) => this.submit(event)}>
           <h2>${title}</h2>
           ${children}
           ${problem && html`<${ProblemNote} problem=${problem} />`}
           <div class="answers">
-            <button type="button" onClick=${() => this.element.close()}>Cancel</button>
+            ${busy && html`<span class="quiet" role="status">Waiting for the broker …</span>`}
+            <button type="button" disabled=${busy} onClick=${() => this.element.close()}>Cancel</button>
             <button class=${danger ? "danger" : "main"} disabled=${busy || !ready}>${verb}</button>
           </div>
         </form>

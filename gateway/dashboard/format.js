@@ -46,6 +46,24 @@ export function duration(seconds) {
   return `${Math.floor(seconds / 86_400)} days`;
 }
 
+const TIME_UNITS = [["day", 86_400_000], ["h", 3_600_000], ["min", 60_000], ["s", 1_000], ["ms", 1]];
+
+/** A setting in milliseconds, without rounding: "3 days 12 h". */
+export function exactDuration(ms) {
+  const parts = TIME_UNITS.map(([unit, size]) => {
+    const n = Math.floor(ms / size);
+    ms -= n * size;
+    return n > 0 && (unit === "day" ? plural(n, unit) : `${n} ${unit}`);
+  });
+  return parts.filter(Boolean).join(" ") || "0 s";
+}
+
+/** A setting in bytes, without rounding: "1,536 MiB". */
+export function exactBytes(n) {
+  const unit = UNITS.findLastIndex((_, power) => power === 0 || (n > 0 && n % 1024 ** power === 0));
+  return `${GROUPED.format(n / 1024 ** unit)} ${UNITS[unit]}`;
+}
+
 /** The time left until a moment: "in 30 days", "expired". */
 export function until(moment, now = Date.now()) {
   const left = (Date.parse(moment) - now) / 1000;
@@ -64,8 +82,10 @@ export function moment(timestamp) {
   return today ? CLOCK.format(date) : `${DAY.format(date)} ${CLOCK.format(date).slice(0, 8)}`;
 }
 
+export const noun = (n, word, words = `${word}s`) => (n === 1 ? word : words);
+
 /** "1 partition", "3 partitions". */
-export const plural = (n, word, words = `${word}s`) => `${count(n)} ${n === 1 ? word : words}`;
+export const plural = (n, word, words) => `${count(n)} ${noun(n, word, words)}`;
 
 /** Escapes the characters that change the direction of the text after them. */
 export const visible = (text) =>

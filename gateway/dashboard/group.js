@@ -1,29 +1,38 @@
 // One consumer group: its jobs, its position in each partition, its members and its settings.
-import { groupPath } from "./api.js";
+import { groupPath, rightsOn } from "./api.js";
 import { DeleteGroup } from "./delete-group.js";
-import { count, duration, plural } from "./format.js";
+import { count, duration, noun, plural } from "./format.js";
 import { Incomplete, Members } from "./groups.js";
 import { html } from "./html.js";
 import { Jobs } from "./jobs.js";
 import { Member, nameOf, principalOf } from "./member.js";
 import { PauseGroup, ResumeGroup } from "./pause-group.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 import { RedriveGroup } from "./redrive-group.js";
 import { ResetGroup } from "./reset-group.js";
 import { link } from "./route.js";
+import { TopicLink } from "./topic-link.js";
 
 export class Group extends PolledView {
-  state = { found: null, problem: null, dialog: null };
+  state = { found: null, problem: null, dialog: null, result: null };
   path = `${groupPath(this.props.name)}?partial=true`;
+  /** Asked for once, because the brokers count each refusal. */
+  rights = null;
 
-  render({ name, pulse, route }, { found: group, problem, dialog }) {
-    const open = (dialog) => () => this.setState({ dialog });
-    const close = open(null);
+  async fetch(signal) {
+    const group = await super.fetch(signal);
+    this.rights ??= await rightsOn({ group: this.props.name }, signal);
+    return group;
+  }
+
+  render({ name, pulse, route }, { found: group, dialog, result }) {
+    const open = (dialog) => () => this.setState({ dialog, result: null });
+    const close = () => this.setState({ dialog: null });
+    const mayChange = this.rights?.may_change_group;
     return html`
       <div class="trail"><a href=${link(["groups"])}>Consumer groups</a> <h1 tabindex="-1">${name}</h1></div>
       <p class="facts">${group && html`<${Facts} group=${group} />`}</p>
-      ${group && pulse.now.caller.may_change_groups && html`
+      ${group && mayChange && html`
         <p class="tools">
           <button onClick=${open(group.paused ? ResumeGroup : PauseGroup)}>${group.paused ? "Resume" : "Pause"} …</button>
           ${group.partitions.length > 0 && html`<button onClick=${open(ResetGroup)}>Move positions …</button>`}
@@ -31,17 +40,18 @@ export class Group extends PolledView {
             html`<button onClick=${open(RedriveGroup)}>Deliver again …</button>`}
           <button class="danger" onClick=${open(DeleteGroup)}>Delete group …</button>
         </p>`}
-      ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      ${result && html`<p class="result" role="status">${result}</p>`}
+      ${this.status()}
       ${group?.paused && html`<${Pause} pause=${group.paused} />`}
       <${Incomplete} found=${group} />
       ${group?.unknown_topics.length > 0 && html`
         <p class="warn">Members consume topics that do not exist: ${group.unknown_topics.join(", ")}.</p>`}
       ${group && html`
-        <${Jobs} group=${group} pulse=${pulse} route=${route} />
-        ${group.dead_letters && html`<${DeadLetters} name=${name} letters=${group.dead_letters} />`}
+        <${Jobs} ...${{ group, pulse, route, mayChange }} />
+        ${group.dead_letters && html`<${DeadLetters} pulse=${pulse} name=${name} letters=${group.dead_letters} />`}
         <section>
           <h2>Partitions</h2>
-          <${Partitions} group=${group} />
+          <${Partitions} pulse=${pulse} group=${group} />
         </section>
         <section>
           <h2>Members</h2>
@@ -52,7 +62,7 @@ export class Group extends PolledView {
           <dl class="settings">${Object.entries(group.settings).map(([name, value]) => html`
             <div><dt>${name}</dt><dd>${name === "retry_attempts_max" && value === "0" ? "no limit" : value}</dd></div>`)}</dl>
         </section>`}
-      ${group && dialog && html`<${dialog} group=${group} close=${close} />`}`;
+      ${group && dialog && html`<${dialog} group=${group} close=${close} changed=${(result) => this.setState({ result })} />`}`;
   }
 }
 
@@ -61,7 +71,7 @@ function Facts({ group }) {
   const sum = (field) => partitions.reduce((all, one) => all + one[field], 0);
   const oldest = Math.max(0, ...partitions.map((one) => one.lag_seconds));
   return html`
-    <span><b>${count(sum("lag"))}</b> messages behind</span>
+    <span><b>${count(sum("lag"))}</b> ${noun(sum("lag"), "message")} behind</span>
     ${partitions.some((one) => one.waiting !== null) && ["waiting", "running", "delayed"].map((state) => html`
       <span><b>${count(sum(state))}</b> ${state === "delayed" ? "retrying or delayed" : state}</span>`)}
     <span><b>${duration(oldest)}</b> behind</span>
@@ -78,17 +88,17 @@ const Pause = ({ pause }) => html`
   <p class="warn paused" role="status"><b>Paused</b> since ${localTime(pause.since)},${" "}
     until ${pause.until ? localTime(pause.until) : "it is resumed"}. Members get no further messages.</p>`;
 
-const DeadLetters = ({ name, letters }) => html`
+const DeadLetters = ({ pulse, name, letters }) => html`
   <section>
     <h2>Dead letters</h2>
     <p>Since the brokers started, the group has moved ${plural(letters.count, "message")} to${" "}
-      <a href=${link(["topics", letters.topic, "messages"])}>${letters.topic}</a>.
+      <${TopicLink} pulse=${pulse} name=${letters.topic} tab="messages">${letters.topic}<//>.
       ${letters.topic_records !== null && ` That topic holds ${plural(letters.topic_records, "message")}.`}</p>
     <p class="quiet"><code>quorate group redrive ${name} --dead-letters</code> publishes them again. Other groups skip the
       copies, but plain subscribers and all groups of a compacted topic get them too.</p>
   </section>`;
 
-function Partitions({ group }) {
+function Partitions({ pulse, group }) {
   if (group.partitions.length === 0) return html`<p class="quiet">The group has consumed no partition yet.</p>`;
   const members = new Map(group.members.map((member) => [member.id, member]));
   return html`
@@ -98,11 +108,13 @@ function Partitions({ group }) {
         <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Parked</th>
       </tr></thead>
       <tbody>${group.partitions.map((at) => html`<tr key=${`${at.topic}/${at.partition}`}>
-        <th scope="row">${at.topic}/${at.partition}</th>
+        <th scope="row">${at.topic}/${at.partition}${at.waits_for.length > 0 && html`
+          ${" "}<small>waits for older messages in ${placesOf(at.waits_for.map((older) => ({ ...older, topic: at.topic })))}</small>`}</th>
         <td class="names" data-name="Owner">${at.member === null
           ? html`<span class="quiet">none</span>`
           : html`<${Member} member=${members.get(at.member) ?? { id: at.member }} />`}</td>
-        <td class="number" data-name="Position"><a href=${messagesAt(at)}>${count(at.committed)}</a></td>
+        <td class="number" data-name="Position">
+          <${TopicLink} pulse=${pulse} name=${at.topic} tab="messages" query=${positionOf(at)}>${count(at.committed)}<//></td>
         <td class="number" data-name="End">${count(at.tail)}</td>
         <td class="number" data-name="Messages behind">${count(at.lag)}</td>
         <td class="number" data-name="Time behind">${duration(at.lag_seconds)}</td>
@@ -111,8 +123,7 @@ function Partitions({ group }) {
     </table></div>`;
 }
 
-const messagesAt = ({ topic, partition, committed }) =>
-  link(["topics", topic, "messages"], { partition, from: `offset:${committed}` });
+const positionOf = ({ partition, committed }) => ({ partition, from: `offset:${committed}` });
 
 function MemberTable({ group }) {
   if (group.members.length === 0) {

@@ -2,7 +2,6 @@
 import { count, duration, plural } from "./format.js";
 import { html } from "./html.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 import { link } from "./route.js";
 import { SortedTable } from "./sorted-table.js";
 
@@ -19,7 +18,7 @@ export class Groups extends PolledView {
   state = { found: null, problem: null, wanted: "" };
   path = "/dashboard/groups";
 
-  render(_, { found, problem, wanted }) {
+  render(_, { found, wanted }) {
     const groups = found?.groups ?? [];
     const matching = groups.filter((group) => group.name.toLowerCase().includes(wanted.toLowerCase()));
     return html`
@@ -28,7 +27,7 @@ export class Groups extends PolledView {
         <input type="search" class="find" placeholder="Find a group" aria-label="Find a group"
                value=${wanted} onInput=${(event) => this.setState({ wanted: event.target.value })} />
       </div>
-      ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      ${this.status()}
       <${Incomplete} found=${found} />
       ${found && groups.length === 0 && html`<${NoGroups} />`}
       ${matching.length > 0 && html`<${GroupTable} groups=${matching} />`}

@@ -27,7 +27,7 @@ export const Header = ({ pulse, route, redraw }) => html`
   <header>
     <div class="bar">
       <a class="mark" href="#/" title="Quorate">
-        ${pulse.now?.cluster && html`<${Quorum} brokers=${pulse.now.cluster.brokers} />`}
+        ${pulse.now?.cluster && html`<${Quorum} brokers=${pulse.now.cluster.brokers} isKnown=${pulse.isCurrent} />`}
         <b>${pulse.now?.cluster_name ?? "Quorate"}</b>
       </a>
       <nav aria-label="Views">
@@ -55,10 +55,10 @@ class User extends Component {
   }
 }
 
-/** One dot per broker; filled if the broker is up. */
-const Quorum = ({ brokers }) => html`
+/** One dot per broker; filled if the broker is known to be up. */
+const Quorum = ({ brokers, isKnown }) => html`
   <span class="quorum" aria-hidden="true">
-    ${brokers.slice(0, 9).map((broker) => html`<i class=${broker.state} />`)}
+    ${brokers.slice(0, 9).map((broker) => html`<i class=${isKnown ? broker.state : "unknown"} />`)}
   </span>`;
 
 class Health extends Component {
@@ -67,11 +67,12 @@ class Health extends Component {
   render({ pulse }, { open }) {
     const { state, word, reasons } = healthOf(pulse);
     const text = reasons.join(" · ");
+    // The age changes every second, so only the word is announced then.
     return html`
       <button class="health ${state} ${open ? "open" : ""}" aria-expanded=${open}
               onClick=${() => this.setState({ open: !open })}>
         <span role="status">
-          ${word && html`<b>${word}</b>`} <span>${text}</span>
+          ${word && html`<b>${word}</b>`} <span aria-live=${state === "unknown" ? "off" : null}>${text}</span>
         </span>
       </button>`;
   }

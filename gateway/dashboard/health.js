@@ -10,15 +10,15 @@ const STATES = {
   catching_up: ["is catching up", "are catching up"],
 };
 const LIST = new Intl.ListFormat("en");
-const WORDS = { ok: "OK", degraded: "Degraded", down: "Down", lost: "No response" };
+const WORDS = { ok: "OK", degraded: "Degraded", down: "Down", unknown: "Unknown" };
 const OWN_ONLY = "You see the topics and groups that your access rules allow. The health of the cluster needs the permission “monitor”.";
 
 export const nameOf = (cluster, id) =>
   cluster?.brokers.find((broker) => broker.id === id)?.name ?? `broker ${id}`;
 
 /** `{state, word, reasons}`: the health that the header shows. */
-export function healthOf({ now, problem, updatedAt }) {
-  if (problem) return { state: "lost", word: WORDS.lost, reasons: [lost(problem, updatedAt)] };
+export function healthOf({ now, problem, arrival, isCurrent }) {
+  if (!isCurrent) return { state: "unknown", word: WORDS.unknown, reasons: [whyUnknown(problem, arrival)] };
   if (!now) return { state: "waiting", word: "", reasons: ["Loading …"] };
   const { cluster } = now;
   if (!cluster) return { state: "hidden", word: "", reasons: [OWN_ONLY] };
@@ -32,9 +32,8 @@ export function titleOf(pulse) {
   return [state !== "ok" && word, name, "Quorate"].filter(Boolean).join(" · ");
 }
 
-function lost(problem, updatedAt) {
-  const since = updatedAt ? ` This page shows the state of ${new Date(updatedAt).toLocaleTimeString("en-GB")}.` : "";
-  return `${problem.message}${since} Retrying.`;
+function whyUnknown(problem, arrival) {
+  return `No current state for ${arrival.age}. ${problem?.message ?? `Waiting for the broker at ${location.host}.`}`;
 }
 
 function fine({ brokers, partitions }) {

@@ -5,7 +5,6 @@ import { count, duration, moment, plural, visible } from "./format.js";
 import { html } from "./html.js";
 import { Member } from "./member.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 import { link } from "./route.js";
 
 /** Each poll makes the brokers read the messages of a page. */
@@ -13,7 +12,7 @@ const PAGE = 25;
 const TABS = [["All", null], ["Running", "running"], ["Retrying", "retrying"], ["Delayed", "delayed"], ["Parked", "parked"]];
 const MARKS = { running: "up", retrying: "suspect", delayed: "off", parked: "down" };
 
-export function Jobs({ group, pulse, route }) {
+export function Jobs({ group, pulse, route, mayChange }) {
   const filter = route.query.get("state");
   const after = route.query.get("after");
   // With the key, a late response for one page is never shown on another.
@@ -23,7 +22,7 @@ export function Jobs({ group, pulse, route }) {
       <nav class="tabs" aria-label="State of jobs">${TABS.map(([words, state]) => html`
         <a href=${link(["groups", group.name], { state })} aria-current=${state === filter ? "page" : null}>${words}</a>`)}
       </nav>
-      <${JobPage} key=${`${filter} ${after}`} ...${{ group, pulse, filter, after }} />
+      <${JobPage} key=${`${filter} ${after}`} ...${{ group, pulse, filter, after, mayChange }} />
     </section>`;
 }
 
@@ -55,11 +54,11 @@ class JobPage extends PolledView {
     if (this.state.result) focusHeading({ preventScroll: true });
   }
 
-  render({ group, pulse, filter, after }, { found, problem, chosen, result }) {
-    const choose = pulse.now.caller.may_change_groups && ((dialog, job) => this.setState({ chosen: { dialog, job }, result: null }));
+  render({ group, filter, after, mayChange }, { found, problem, chosen, result }) {
+    const choose = mayChange && ((dialog, job) => this.setState({ chosen: { dialog, job }, result: null }));
     return html`
       <p class="result" role="status">${result}</p>
-      ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      ${this.status()}
       ${!found && !problem && html`<p class="quiet">Loading …</p>`}
       ${found?.incomplete && html`<p class="warn" role="status">The list is incomplete: ${found.incomplete}.</p>`}
       ${found?.note && html`<p class="quiet">Note: ${found.note}.</p>`}

@@ -2,7 +2,6 @@
 import { plural } from "./format.js";
 import { html } from "./html.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 
 const SHOWN = 200;
 
@@ -15,7 +14,7 @@ export class Listing extends PolledView {
   state = { found: null, problem: null, wanted: "" };
   numbers = [];
 
-  render(_, { found, problem, wanted }) {
+  render(_, { found, wanted }) {
     const items = found ? this.items(found) : [];
     const matching = items.filter((item) => this.words(item).join(" ").toLowerCase().includes(wanted.toLowerCase()));
     const find = `Find a ${this.noun}`;
@@ -25,7 +24,7 @@ export class Listing extends PolledView {
         <input type="search" class="find" placeholder=${find} aria-label=${find}
                value=${wanted} onInput=${(event) => this.setState({ wanted: event.target.value })} />
       </div>
-      ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      ${this.status()}
       ${found && html`<div class="notes">${this.notes(found)}</div>`}
       ${found && matching.length === 0 && html`
         <p class="empty">${items.length === 0 ? this.empty : `No ${this.noun} contains “${wanted}”.`}</p>`}

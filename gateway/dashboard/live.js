@@ -3,23 +3,40 @@ import { plural } from "./format.js";
 import { Component, html } from "./html.js";
 import { ProblemNote } from "./problem.js";
 import { Publish } from "./publish.js";
-import { Record, RecordTitles, contains, keyed, positionOf } from "./record.js";
-import { ROWS_MAX, Tail } from "./tail.js";
+import { Record, RecordTitles, keyed, positionOf } from "./record.js";
+import { ROWS_MAX } from "./rows.js";
+import { Tail } from "./tail.js";
 
-const STATES = { connecting: "Connecting …", live: "Live", lost: "Connection lost, retrying" };
+const STATES = { connecting: "Connecting …", live: "Live", lost: "Connection lost, retrying", refused: "Stopped" };
+const GAPS = {
+  slow: "skipped: they arrive faster than this page can show them",
+  expired: "expired",
+  retention: "deleted by the topic's retention",
+  data_loss: "lost by the cluster",
+  unexplained: "missing for an unknown reason",
+};
 
-export class Live extends Component {
+export const Live = ({ topic, rights }) => html`
+  <div class="live">
+    ${rights.may_publish && html`<${Publish} topic=${topic} />`}
+    ${rights.may_read
+      ? html`<${Arrivals} topic=${topic} rights=${rights} />`
+      : html`<p class="empty">You may not read the messages of this topic.</p>`}
+  </div>`;
+
+class Arrivals extends Component {
   state = { paused: false, wanted: "" };
+  tail = new Tail(this.props.topic, () => this.forceUpdate());
+  seen = () => this.update();
 
   componentDidMount() {
-    this.tail = new Tail(this.props.topic.name, () => this.forceUpdate());
-    this.seen = () => this.update();
     document.addEventListener("visibilitychange", this.seen);
+    this.update();
   }
 
   componentWillUnmount() {
     document.removeEventListener("visibilitychange", this.seen);
-    this.tail.end();
+    this.tail.pause();
   }
 
   pause(paused) {
@@ -32,40 +49,48 @@ export class Live extends Component {
     else this.tail.resume();
   }
 
-  render({ topic, pulse }, { paused, wanted }) {
-    return html`
-      <div class="live">
-        ${pulse.now.caller.may_publish && html`<${Publish} topic=${topic} />`}
-        <section aria-label="Messages as they arrive">
-          <div class="tools">
-            <span class="state ${this.tail?.state === "live" && !paused ? "up" : "suspect"}" role="status">
-              ${paused ? "Paused" : STATES[this.tail?.state ?? "connecting"]}</span>
-            <button aria-pressed=${paused} onClick=${() => this.pause(!paused)}>${paused ? "Resume" : "Pause"}</button>
-            <button onClick=${() => this.tail.clear()}>Clear</button>
-            <input type="search" class="find" placeholder="Show only messages with …" aria-label="Show only messages with"
-                   value=${wanted} onInput=${(event) => this.setState({ wanted: event.target.value })} />
-          </div>
-          ${this.tail && this.list(topic, wanted)}
-        </section>
-      </div>`;
+  filter(wanted) {
+    this.tail.filter(wanted);
+    this.setState({ wanted });
   }
 
-  list(topic, wanted) {
-    const { rows, problem } = this.tail;
-    const shown = wanted ? rows.filter(({ record }) => record && contains(record, wanted)) : rows;
+  render({ topic, rights }, { paused, wanted }) {
+    const { rows, problem, state } = this.tail;
+    const records = rows.map(({ record }) => record).filter(Boolean);
     return html`
-      ${problem && html`<${ProblemNote} problem=${problem} />`}
-      ${rows.length === 0 && html`<div class="empty">
-        <p>No messages yet. Publish one here, or in a terminal:</p>
-        <pre>quorate pub ${topic.name} hello --count 10 --rate 1</pre></div>`}
-      ${wanted && rows.length > 0 && shown.length === 0 && html`<p class="empty">No message shown here contains “${wanted}”.</p>`}
-      <ol class="records ${keyed(rows.map(({ record }) => record))}">
-        ${shown.length > 0 && html`<${RecordTitles} />`}
-        ${shown.map((row, at) => (row.record
-          ? html`<${Record} key=${positionOf(row.record)} record=${row.record} opened=${() => this.pause(true)} />`
-          : html`<li key=${`skipped ${at}`} class="skipped">
-              ${plural(row.skipped, "message")} skipped: they arrive faster than this page can show them</li>`))}
-      </ol>
-      ${rows.length === ROWS_MAX && html`<p class="quiet">Only the last ${ROWS_MAX} messages are shown. All are under Messages.</p>`}`;
+      <section aria-label="Messages as they arrive">
+        <div class="tools">
+          <span class="state ${state === "live" && !paused ? "up" : "suspect"}" role="status">${paused ? "Paused" : STATES[state]}</span>
+          <button aria-pressed=${paused} onClick=${() => this.pause(!paused)}>${paused ? "Resume" : "Pause"}</button>
+          <button onClick=${() => this.tail.clear()}>Clear</button>
+          <input type="search" class="find" placeholder="Show only messages with …" aria-label="Show only messages with"
+                 value=${wanted} onInput=${(event) => this.filter(event.target.value)} />
+        </div>
+        ${problem && html`<${ProblemNote} problem=${problem} />`}
+        ${state === "live" && records.length === 0 && html`<${Waiting} ...${{ topic, rights, wanted }} />`}
+        <ol class="records ${keyed(records)}">
+          ${records.length > 0 && html`<${RecordTitles} />`}
+          ${rows.map((row, at) => (row.record
+            ? html`<${Record} key=${positionOf(row.record)} record=${row.record} opened=${() => this.pause(true)} />`
+            : html`<${Gap} key=${`gap ${at}`} row=${row} topic=${topic} />`))}
+        </ol>
+        ${rows.length === ROWS_MAX && html`<p class="quiet">Only the last ${ROWS_MAX} messages are shown. All are under Messages.</p>`}
+      </section>`;
   }
+}
+
+function Gap({ row: { gap, messages }, topic }) {
+  const isCompacted = gap === "expired" && topic.storage === "compacted";
+  const reason = isCompacted ? "expired or replaced" : GAPS[gap] ?? GAPS.unexplained;
+  return html`<li class="skipped ${gap === "expired" ? "quiet" : ""}">${plural(messages, "message")} ${reason}</li>`;
+}
+
+function Waiting({ topic, rights, wanted }) {
+  if (wanted) return html`<p class="empty">No recent message contains “${wanted}”. Messages has a search of the whole topic.</p>`;
+  if (topic.records > 0 || !rights.may_publish) return html`<p class="empty">Waiting for messages.</p>`;
+  return html`
+    <div class="empty">
+      <p>No messages yet. Publish one here, or in a terminal:</p>
+      <pre>quorate pub ${topic.name} hello --count 10 --rate 1</pre>
+    </div>`;
 }

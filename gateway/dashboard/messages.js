@@ -19,10 +19,24 @@ export class Messages extends Component {
   }
 
   componentDidUpdate(before) {
-    if (before.route === this.props.route) return;
-    // The link to the next page is at the bottom, so start again at the top.
-    scrollTo(0, 0);
-    this.load();
+    if (before.route !== this.props.route) {
+      // The link to the next page is at the bottom, so start again at the top.
+      scrollTo(0, 0);
+      this.load();
+    } else if (before.topic !== this.props.topic && this.canContinue) {
+      this.read();
+    }
+  }
+
+  /** Whether a part of the page is missing that may be readable now. */
+  get canContinue() {
+    const { page, problem, loading } = this.state;
+    if (loading || this.reading.signal.aborted || problem?.retryable === false) return false;
+    return page.unread.some((partition) => !this.leaderless.includes(partition));
+  }
+
+  get leaderless() {
+    return this.partitions.filter(({ leader }) => leader === null).map(({ partition }) => partition);
   }
 
   componentWillUnmount() {
@@ -54,23 +68,23 @@ export class Messages extends Component {
     this.read();
   }
 
-  /** Reads the page, or the rest of it. A search shows its matches as it finds them. */
+  /** Reads the page, or the rest of it. What has arrived is shown while the rest takes its time. */
   async read() {
     this.reading?.abort();
     const { signal } = this.reading = new AbortController();
     const { reader } = this;
     const { filter } = this.position;
     const show = () => {
-      if (filter && !signal.aborted) this.setState({ page: reader.page });
+      if (!signal.aborted) this.setState({ page: reader.page });
     };
     this.setState({ loading: true, problem: null });
-    show();
+    if (filter) show();
     const timer = setInterval(show, PROGRESS_EVERY_MS);
     try {
-      await reader.read(signal);
+      await reader.read(signal, this.leaderless);
       this.setState({ page: reader.page, loading: false });
     } catch (problem) {
-      if (!signal.aborted) this.setState({ page: filter && reader.page, problem, loading: false });
+      if (!signal.aborted) this.setState({ page: reader.page, problem, loading: false });
     } finally {
       clearInterval(timer);
     }
@@ -101,7 +115,7 @@ export class Messages extends Component {
     return (asked === null ? "" : ` of partition ${asked}`) + (isWhole ? "" : " from this position on");
   }
 
-  render({ topic }, { page, problem, loading }) {
+  render({ topic, rights }, { page, problem, loading }) {
     const { from, asked, merges, filter, at, down } = this.position;
     const { fresh, scope } = this;
     const records = page?.records ?? [];
@@ -113,9 +127,10 @@ export class Messages extends Component {
         <button onClick=${() => this.load()} disabled=${loading}>${fresh ? `Show ${count(fresh)} new` : "Refresh"}</button>
       </div>
       ${problem && html`<${ProblemNote} problem=${problem} again=${() => this.read()} />`}
+      ${page && !page.complete && html`<${Unread} page=${page} leaderless=${this.leaderless} loading=${loading && !filter} />`}
       ${filter && page && html`<${SearchStatus} ...${{ filter, page, scope }} running=${loading}
         stop=${() => this.stop()} resume=${() => this.read()} />`}
-      ${!filter && !loading && page?.records.length === 0 && html`<${Nothing} topic=${topic} scope=${scope} />`}
+      ${!filter && !loading && page?.complete && records.length === 0 && html`<${Nothing} topic=${topic} rights=${rights} scope=${scope} />`}
       ${records.length > 0 && html`
         <ol class="records ${loading && !filter ? "loading" : ""} ${keyed(records)}">
           <${RecordTitles} />
@@ -131,6 +146,14 @@ export class Messages extends Component {
             ${page.next ? "" : down ? ", to the oldest" : ", to the newest"}</span>
         </div>`}`;
   }
+}
+
+/** Says why a page is not complete. A search has its own progress. */
+function Unread({ page, leaderless, loading }) {
+  const missing = page.unread.filter((partition) => leaderless.includes(partition));
+  if (missing.length === 0) return loading && html`<p class="quiet" role="status">Loading …</p>`;
+  const subject = missing.length === 1 ? `Partition ${missing} has` : `The partitions ${missing.join(", ")} have`;
+  return html`<p class="warn unread" role="status">${subject} no leader. Those messages are missing here until there is one.</p>`;
 }
 
 const STARTS = { newest: "Newest first", oldest: "Oldest first", offset: "From offset", time: "From time" };
@@ -170,6 +193,8 @@ function valueOf(from) {
   const [kind, ...rest] = from.split(":");
   if (kind !== "time") return rest.join(":");
   const date = new Date(rest.join(":"));
+  // The address may have a time ago, such as -1h.
+  if (Number.isNaN(date.getTime())) return "";
   // The input takes local time without a time zone.
   return new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 }
@@ -180,7 +205,7 @@ const ChoosePartition = ({ topic, asked, merges, go }) => html`
     ${topic.partition_list.map(({ partition }) => html`<option value=${partition}>Partition ${partition}</option>`)}
   </select>`;
 
-const Nothing = ({ topic, scope }) => (topic.records === 0
+const Nothing = ({ topic, rights, scope }) => (topic.records === 0 && rights.may_publish
   ? html`<div class="empty"><p>No messages yet. Publish one under
       <a href=${link(["topics", topic.name, "live"])}>Live</a>, or in a terminal:</p>
       <pre>quorate pub ${topic.name} hello</pre></div>`

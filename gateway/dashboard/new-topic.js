@@ -1,5 +1,5 @@
 // The dialog that creates a topic.
-import { call, topicPath } from "./api.js";
+import { Problem, call, topicPath } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { Component, html } from "./html.js";
 import { link } from "./route.js";
@@ -21,7 +21,8 @@ export class NewTopic extends Component {
     const { name, partitions, replicas, kept, storage } = this.state;
     const body = { partitions, replicas: replicas || undefined, retention_time_ms: kept, storage };
     if (storage === "memory") body.retention_bytes = MEMORY_BYTES;
-    await call("PUT", topicPath(name), { body });
+    const { created } = await call("PUT", topicPath(name), { body });
+    if (!created) throw new Problem(409, { title: "Nothing was created", detail: `The topic ${name} exists already.` });
     location.hash = link(["topics", name, "live"]);
   }
 

@@ -28,9 +28,12 @@ export class PageReader {
     this.#down = down;
   }
 
-  /** Reads until the page is complete. After an abort or a failure, another call continues. */
-  async read(signal) {
-    const queue = this.#parts.filter((part) => !part.complete);
+  /**
+   * Reads until the page is complete, but for the partitions in `without`. After that, an abort or a
+   * failure, another call continues.
+   */
+  async read(signal, without) {
+    const queue = this.#parts.filter((part) => !part.complete && !without.includes(part.partition));
     const problems = [];
     const work = async () => {
       for (let part = queue.shift(); part && !signal.aborted; part = queue.shift()) {
@@ -72,6 +75,7 @@ export class PageReader {
     return {
       records,
       complete,
+      unread: parts.filter((part) => !part.complete).map((part) => part.partition),
       next: more ? Object.fromEntries(rests()) : null,
       searched: sum((part) => part.searched),
       progress: covered / Math.max(1, sum((part) => part.offsets)),

@@ -6,7 +6,7 @@ const HELP = {
   403: "An administrator can allow it with quorate acl allow.",
   404: "It may have been deleted.",
   413: "Make the message smaller, or raise the topic's record_bytes_max.",
-  416: "These messages are no longer stored. Go to the oldest one.",
+  416: "Choose a position between the oldest message and the end of the partition.",
   429: "A quota or a limit of the broker is reached. Wait a moment.",
   507: "The disk of a broker is full. Free disk space, or shorten the topic's retention.",
 };
@@ -14,11 +14,13 @@ const HELP = {
 /** Waiting does not help with a quota on storage. */
 const helpFor = ({ status, retryable }) => (status === 429 && !retryable ? "See Quotas for the limits and their use." : HELP[status]);
 
-export const ProblemNote = ({ problem, again }) => html`
+/** `unknown` says what an unknown outcome means for this request. */
+export const ProblemNote = ({ problem, again, unknown }) => html`
   <div class="problem" role="alert">
     <p><b>${problem.title ?? "The request failed"}</b>
       ${problem.code && html` <code>${problem.code}</code>`}</p>
     ${problem.message !== problem.title && html`<p>${problem.message}</p>`}
+    ${problem.outcome === "unknown" && html`<p>${unknown ?? "The change may have been made all the same."}</p>`}
     <p class="quiet">${problem.help ?? helpFor(problem) ?? ""}
       ${problem.code && html` More: <code>quorate explain ${problem.code}</code>`}</p>
     ${again && problem.retryable && html`<button onClick=${again}>Try again</button>`}

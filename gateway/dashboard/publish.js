@@ -1,8 +1,9 @@
 // Publishes one message and shows its receipt.
-import { call, topicPath } from "./api.js";
+import { Problem, call, topicPath } from "./api.js";
 import { millis } from "./format.js";
 import { Component, html } from "./html.js";
 import { ProblemNote } from "./problem.js";
+import { positionOf } from "./record.js";
 
 const RECEIPTS = 5;
 const LEVELS = {
@@ -14,11 +15,8 @@ const LEVELS = {
 
 export class Publish extends Component {
   state = { value: "", key: "", headers: "", partition: "", ack: "", busy: false, problem: null, receipts: [] };
-  /**
-   * The message id. Kept until the message is stored, so that publishing again creates no
-   * duplicate.
-   */
-  id = crypto.randomUUID();
+  /** The last message without a receipt. The same content keeps its id, so it is stored once. */
+  unconfirmed = null;
 
   async publish(event) {
     event?.preventDefault();
@@ -28,7 +26,7 @@ export class Publish extends Component {
     try {
       const receipt = await this.send();
       receipt.took = performance.now() - began;
-      this.id = crypto.randomUUID();
+      this.unconfirmed = null;
       this.setState(({ receipts }) => ({ receipts: [receipt, ...receipts].slice(0, RECEIPTS) }));
     } catch (problem) {
       this.setState({ problem });
@@ -38,12 +36,16 @@ export class Publish extends Component {
 
   async send() {
     const { value, key, partition, ack } = this.state;
-    const record = { id: this.id, value, headers: readHeaders(this.state.headers) };
+    const record = { value, headers: readHeaders(this.state.headers) };
     if (key) record.key = key;
     if (partition) record.partition = Number(partition);
+    const content = JSON.stringify(record);
+    if (this.unconfirmed?.content !== content) this.unconfirmed = { content, id: crypto.randomUUID() };
+    record.id = this.unconfirmed.id;
+
     const path = `${topicPath(this.props.topic.name)}/records${ack && `?ack=${ack}`}`;
     const { results: [result] } = await call("POST", path, { body: { records: [record] } });
-    if (result.error) throw Object.assign(new Error(result.error.detail), result.error);
+    if (result.error) throw new Problem(result.error.status, result.error);
     return result;
   }
 
@@ -77,9 +79,8 @@ export class Publish extends Component {
           <small class="quiet">Ctrl Enter</small>
           <button class="main" disabled=${state.busy}>Publish</button>
         </div>
-        ${state.problem && html`<${ProblemNote} problem=${state.problem} again=${() => this.publish()} />`}
-        ${state.problem?.outcome === "unknown" && html`
-          <p class="quiet">The message may have been stored. Publishing it again is safe, because it keeps its id.</p>`}
+        ${state.problem && html`<${ProblemNote} problem=${state.problem} again=${() => this.publish()}
+          unknown="The message may have been stored. Publishing it again unchanged is safe, because it keeps its id." />`}
         <div role="status"><ul class="receipts">
           ${state.receipts.map((receipt) => html`<${Receipt} key=${receipt.took} receipt=${receipt} />`)}
         </ul></div>
@@ -89,16 +90,18 @@ export class Publish extends Component {
 
 const Receipt = ({ receipt }) => html`
   <li>
-    <b class="place">${receipt.partition}@${receipt.offset ?? "?"}</b> after ${millis(receipt.took)}
-    <br /><span class="quiet">${receipt.duplicate ? "duplicate, " : ""}${LEVELS[receipt.level] ?? receipt.level},
-      term ${receipt.term ?? "unknown"}</span>
+    <b class="place">${receipt.offset === null ? `Partition ${receipt.partition}` : positionOf(receipt)}</b> after ${millis(receipt.took)}
+    <br /><span class="quiet">${receipt.duplicate && "stored by an earlier attempt, "}
+      ${LEVELS[receipt.level] ?? receipt.level}${receipt.term && `, term ${receipt.term}`}</span>
   </li>`;
 
-/** Parses one `name: value` per line. */
+/** Parses one `name: value` per line. A name may be repeated. */
 function readHeaders(text) {
-  const lines = text.split("\n").filter((line) => line.trim());
-  return Object.fromEntries(lines.map((line) => {
+  const headers = text.split("\n").filter((line) => line.trim()).map((line) => {
     const [name, ...value] = line.split(":");
-    return [name.trim(), value.join(":").trim()];
-  }));
+    if (name.trim() && value.length > 0) return { name: name.trim(), value: value.join(":").trim() };
+    throw new Problem(400, { title: "Nothing was published", detail: `The header “${line}” lacks a name or a colon.`, help: "Write name: value." });
+  });
+  const byName = [...Map.groupBy(headers, ({ name }) => name)];
+  return Object.fromEntries(byName.map(([name, all]) => [name, all.map(({ value }) => value)]));
 }

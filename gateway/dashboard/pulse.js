@@ -1,7 +1,7 @@
 // Polls the cluster's state from `/dashboard/pulse`. Pauses while the page is hidden.
 import { Problem, call } from "./api.js";
+import { Arrival, POLL_MS } from "./freshness.js";
 
-const INTERVAL_MS = 2_000;
 /** The gateway sends this many samples of each topic. */
 const TOPIC_SAMPLES = 30;
 const NO_CHARTS = { samples: [], topics: new Map(), incomplete: false, sampledAt: null };
@@ -11,12 +11,13 @@ export class Pulse {
   now = null;
   /** The error of the last request, or null. */
   problem = null;
-  /** When the last successful response arrived. */
-  updatedAt = null;
+  /** Of `now`; before the first response, the start of the page. */
+  arrival = new Arrival();
   /** The user has ended the login on this page. */
   loggedOut = false;
   /** The last hour. */
   charts = NO_CHARTS;
+  #topics = new Map();
   #changed;
   #timer;
   #requesting = false;
@@ -24,6 +25,18 @@ export class Pulse {
   constructor(changed) {
     this.#changed = changed;
     document.addEventListener("visibilitychange", () => this.poll());
+    // What the page shows gets old while no response comes.
+    setInterval(changed, POLL_MS / 2);
+  }
+
+  /** Whether `now` can be taken for the present state. */
+  get isCurrent() {
+    return !this.problem && !this.arrival.isOld;
+  }
+
+  /** The topic with this name, if it exists and the user may see it. */
+  topic(name) {
+    return this.#topics.get(name);
   }
 
   /** Requests the state now, and then every two seconds. */
@@ -35,7 +48,8 @@ export class Pulse {
       const now = await call("GET", "/dashboard/pulse");
       await this.#loadCharts(now);
       this.now = now;
-      this.updatedAt = Date.now();
+      this.#topics = new Map(now.topics.map((topic) => [topic.name, topic]));
+      this.arrival = new Arrival();
       this.problem = null;
       this.loggedOut = false;
     } catch (problem) {
@@ -45,7 +59,7 @@ export class Pulse {
     this.#requesting = false;
     this.#changed();
     // Without a login, retry less often.
-    const wait = this.problem?.status === 401 ? 10 * INTERVAL_MS : INTERVAL_MS;
+    const wait = this.problem?.status === 401 ? 10 * POLL_MS : POLL_MS;
     if (!document.hidden) this.#timer = setTimeout(() => this.poll(), wait);
   }
 

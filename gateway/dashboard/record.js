@@ -1,6 +1,6 @@
 // One message: a single line, with all details when it is opened.
 import { content, decode, hexDump } from "./bytes.js";
-import { bytes, moment } from "./format.js";
+import { bytes, moment, visible } from "./format.js";
 import { Component, html } from "./html.js";
 import { formatJson } from "./json.js";
 import { link } from "./route.js";
@@ -58,7 +58,7 @@ export class Record extends Component {
         <button class="line" aria-expanded=${open} onClick=${() => this.toggle()}>
           <time datetime=${record.timestamp}>${moment(record.timestamp)}</time>
           <span class="place">${positionOf(record)}</span>
-          <span class="key">${key.text ?? (key.binary && "binary")}</span>
+          <span class="key">${visible(key.text) ?? (key.binary && "binary")}</span>
           <span class="value"><${Preview} value=${content(record, "value")} /></span>
         </button>
         ${open && html`<${Details} record=${record} />`}
@@ -69,7 +69,7 @@ export class Record extends Component {
 function Preview({ value: { text, binary } }) {
   if (binary) return html`<i>${bytes(binary.length)}, not text</i>`;
   if (text === undefined) return html`<i>no value</i>`;
-  return text === "" ? html`<i>empty</i>` : text.slice(0, PREVIEW);
+  return text === "" ? html`<i>empty</i>` : visible(text.slice(0, PREVIEW));
 }
 
 function Details({ record }) {
@@ -81,14 +81,14 @@ function Details({ record }) {
     ["Id", record.id],
     ["Publisher", record.publisher],
     ["Served by", record.broker],
-    ...Object.entries(record.headers ?? {}).map(([name, value]) => [name, header(value)]),
-  ];
+  ].filter(([, value]) => typeof value === "string");
+  const headers = Object.entries(record.headers ?? {}).flatMap(([name, values]) => [values].flat().map((value) => [name, header(value)]));
   const here = link(["topics", record.topic, "messages"],
     { partition: record.partition, from: `offset:${record.offset}` });
   return html`
     <div class="details">
-      <dl>${facts.filter(([, value]) => value).map(([name, value]) => html`
-        <div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
+      <dl>${[...facts, ...headers].map(([name, value]) => html`
+        <div><dt>${visible(name)}</dt><dd>${visible(value) || html`<i>${value === null ? "no value" : "empty"}</i>`}</dd></div>`)}</dl>
       ${binary && html`<pre tabindex="0">${hexDump(binary)}</pre>`}
       ${text && html`<pre tabindex="0">${formatJson(text) ?? text.slice(0, TEXT_MAX)}</pre>`}
       <p class="more quiet">
@@ -105,9 +105,8 @@ function cut(text, binary) {
   return null;
 }
 
-/** Header values may be repeated, and may be binary. */
+/** The value of a header may be binary. */
 function header(value) {
-  if (Array.isArray(value)) return value.map(header).join(", ");
   return value?.base64 === undefined ? value : `base64 ${value.base64}`;
 }
 

@@ -5,8 +5,9 @@ import { plural } from "./format.js";
 import { Component, html } from "./html.js";
 
 export class RedriveGroup extends Component {
-  redrive() {
-    return call("POST", `${groupPath(this.props.group.name)}/redrive`, { body: {} });
+  async redrive() {
+    const { records } = await call("POST", `${groupPath(this.props.group.name)}/redrive`, { body: {} });
+    this.props.changed(`${plural(records, "parked message")} will be delivered again.`);
   }
 
   render({ group, close }) {

@@ -83,7 +83,7 @@ export class ResetGroup extends Component {
           <label>Position
             <input value=${typed} onInput=${this.choose("typed", TYPING_MS)} autocomplete="off" spellcheck="false"
                    placeholder="offset:42" />
-            <small>offset:N, last:N, or time:T with a time such as 2026-01-31T12:00:00Z or -30m</small></label>`}
+            <small>offset:N, last:N, or a time such as 2026-01-31T12:00:00Z or -30m</small></label>`}
         <label>Topic or partition
           <select value=${scope} onChange=${this.choose("scope")}>
             <option value="">all</option>

@@ -1,161 +1,176 @@
-// Follows a topic and keeps its latest messages. Skips messages if they arrive faster than the page
-// can show them.
-import { Problem, request, topicPath } from "./api.js";
-import { Events } from "./events.js";
+// Follows a topic over the gateway's WebSocket, and keeps its latest messages.
+//
+// A page cannot stop reading a WebSocket. So that nothing piles up in the browser, the socket is
+// closed during a pause, and whenever more arrives than the page can show.
+import { Problem } from "./api.js";
+import { Arrival, POLL_MS } from "./freshness.js";
+import { contains } from "./record.js";
+import { Rows } from "./rows.js";
 
-export const ROWS_MAX = 500;
+/** How many stored messages are shown first: of each partition, and of all. */
 const HISTORY = 20;
+const HISTORY_TOTAL = 400;
 const SHOW_EVERY_MS = 100;
-/** Pauses after a chunk of this many characters: the page could not show more messages anyway. */
-const CHUNK_MAX = 32 * 1024;
-/** How late messages may be, and for how long, before some are skipped. */
-const LATE_MS = 2_000;
-const LATE_FOR_MS = 3_000;
-const WAITS_MS = [500, 1_000, 2_000, 5_000];
+/** What the page takes in the time of one poll. */
+const BUDGET = { messages: 4_000, characters: 16 * 2 ** 20 };
+const SUBSCRIPTION = { type: "subscribe", client_id: "live", policy: "skip_to_latest", raw: true, background: true };
 
 export class Tail {
-  /**
-   * The latest messages as `{record}`, newest first; `{skipped}` is a number of skipped messages.
-   */
-  rows = [];
-  /** `connecting`, `live` or `lost`. */
+  /** `connecting`, `live`, `lost` or `refused`. */
   state = "connecting";
   problem = null;
+  #all = new Rows();
+  /** Has its own limit, so that other messages do not push a match out. */
+  #matches = null;
+  #wanted = "";
   #topic;
   #changed;
-  #timer = null;
-  #ended = false;
-  #connection = null;
-  #failures = 0;
-  /** The event id from which the stream resumes after a failure. */
-  #position = null;
-  /** The next offset of each partition; a higher one shows that messages were skipped. */
-  #expected = new Map();
-  /** The smallest age of a message so far: the difference between this clock and the broker's. */
-  #youngest = Infinity;
-  #lateSince = null;
-  /** Resolves when reading may continue. */
-  #gate = Promise.resolve();
-  #open = null;
+  #socket = null;
+  /** Of the socket's last message. */
+  #arrival = null;
+  #budget = null;
+  /** The next offset of each partition, once a subscription has begun. */
+  #next = null;
+  /** The next subscription begins with the newest message. */
+  #skips = false;
+  #ticker = null;
+  #showing = null;
 
+  /** Begins paused. */
   constructor(topic, changed) {
     this.#topic = topic;
     this.#changed = changed;
-    this.#run();
   }
 
-  /** Stops reading. The broker waits, so no message is lost. */
-  pause() {
-    if (!this.#open) this.#gate = new Promise((open) => { this.#open = open; });
+  /** The latest rows, or the latest that match the filter. */
+  get rows() {
+    return (this.#matches ?? this.#all).list;
   }
 
-  resume() {
-    this.#open?.();
-    this.#open = null;
+  filter(wanted) {
+    // A longer text narrows the matches, some of which are older than all other rows.
+    const narrows = this.#matches && wanted.includes(this.#wanted);
+    const earlier = narrows ? this.#matches : this.#all;
+    this.#matches = wanted ? new Rows((record) => contains(record, wanted), earlier.list) : null;
+    this.#wanted = wanted;
   }
 
   clear() {
-    this.rows = [];
+    this.#all.list = [];
+    if (this.#matches) this.#matches.list = [];
     this.#show();
   }
 
-  end() {
-    this.#ended = true;
-    clearTimeout(this.#timer);
-    this.#connection?.abort();
-    this.resume();
+  /** The broker keeps the messages until `resume`. */
+  pause() {
+    clearInterval(this.#ticker);
+    this.#ticker = null;
+    this.#close("connecting");
   }
 
-  async #run() {
-    while (!this.#ended) {
-      try {
-        await this.#follow();
-      } catch (problem) {
-        if (!this.#ended) await this.#fail(problem);
-      }
-    }
+  resume() {
+    if (this.#ticker !== null) return;
+    this.#ticker = setInterval(() => this.#tick(), POLL_MS);
+    this.#tick();
   }
 
-  async #fail(problem) {
-    // A broken stream reports only "network error"; the next attempt has the details.
-    this.problem = problem.status === undefined ? null : problem;
-    if (problem.status === 409) {
-      // The topic was deleted and created again, so its offsets restart.
-      this.#position = null;
-      this.#expected.clear();
+  #tick() {
+    this.#budget = { ...BUDGET };
+    if (this.#socket && this.#arrival.isOld) this.#close("lost");
+    if (!this.#socket) this.#open();
+    else if (this.#socket.readyState === WebSocket.OPEN) this.#send({ type: "ping" });
+  }
+
+  #open() {
+    this.#socket = new WebSocket(new URL("/v1/ws", location.href.replace(/^http/, "ws")));
+    this.#arrival = new Arrival();
+    this.#socket.onopen = () => this.#send({ ...SUBSCRIPTION, topic: this.#topic.name, ...this.#start() });
+    this.#socket.onmessage = ({ data }) => this.#receive(data);
+    this.#socket.onclose = () => this.#close("lost");
+  }
+
+  #start() {
+    if (this.#skips) return {};
+    if (this.#next) return { resume: this.#next };
+    return { last_n: Math.min(HISTORY, Math.ceil(HISTORY_TOTAL / this.#topic.partitions)) };
+  }
+
+  #send(request) {
+    this.#socket.send(JSON.stringify(request));
+  }
+
+  /** The next tick opens another socket. */
+  #close(state) {
+    if (this.#socket) {
+      this.#socket.onopen = this.#socket.onmessage = this.#socket.onclose = null;
+      this.#socket.close();
+      this.#socket = null;
     }
-    this.state = "lost";
+    this.state = state;
     this.#show();
-    await sleep(WAITS_MS[Math.min(this.#failures, WAITS_MS.length - 1)]);
-    this.#failures += 1;
   }
 
-  async #follow() {
-    this.#connection = new AbortController();
-    const headers = { accept: "text/event-stream" };
-    if (this.#position) headers["last-event-id"] = this.#position;
-    const from = this.#expected.size > 0 ? "latest" : `last:${HISTORY}`;
-    const path = `${topicPath(this.#topic)}/records?from=${from}`;
-    const response = await request(path, { headers, signal: this.#connection.signal });
+  #receive(text) {
+    this.#arrival = new Arrival();
+    const message = JSON.parse(text);
+    if (message.type === "ack") this.#begin(message.resume);
+    if (message.type === "event") this.#add(recordOf(message));
+    if (message.type === "info" && message.msg === "gap") this.#passGap(message);
+    if (message.type === "error") this.#fail(message);
+    this.#show();
+
+    this.#budget.messages -= 1;
+    this.#budget.characters -= text.length;
+    if (this.#budget.messages > 0 && this.#budget.characters > 0) return;
+    this.#skips = true;
+    this.#close(this.state);
+  }
+
+  #begin(next) {
+    if (this.#skips) {
+      const skipped = Object.entries(next).map(([partition, offset]) => offset - (this.#next?.[partition] ?? 0));
+      this.#addGap("slow", skipped.reduce((all, one) => all + one, 0));
+    }
+    if (this.#skips || !this.#next) this.#next = next;
+    this.#skips = false;
     this.state = "live";
     this.problem = null;
-    this.#failures = 0;
-    this.#show();
-    await this.#read(response.body.pipeThrough(new TextDecoderStream()).getReader());
-  }
-
-  async #read(reader) {
-    const events = new Events();
-    for (;;) {
-      const { value, done } = await reader.read();
-      if (done) return;
-      for (const event of events.take(value)) this.#take(event);
-      if (this.#lateSince && Date.now() - this.#lateSince > LATE_FOR_MS) return this.#skip();
-      if (value.length > CHUNK_MAX) await sleep(SHOW_EVERY_MS / 2);
-      await this.#gate;
-    }
-  }
-
-  #take({ type, id, data }) {
-    if (id) this.#position = id;
-    if (type === "message") this.#add(JSON.parse(data));
-    if (type !== "failed") return;
-    const problem = JSON.parse(data);
-    throw new Problem(problem.status, problem);
   }
 
   #add(record) {
-    const skipped = record.offset - (this.#expected.get(record.partition) ?? record.offset);
-    if (skipped > 0) this.#push({ skipped });
-    this.#expected.set(record.partition, record.offset + 1);
-    const age = Date.now() - Date.parse(record.timestamp);
-    this.#youngest = Math.min(this.#youngest, age);
-    const late = age - this.#youngest > LATE_MS;
-    this.#lateSince = late ? this.#lateSince ?? Date.now() : null;
-    this.#push({ record });
+    // The gateway names every gap, except the messages that no reader gets any more.
+    this.#addGap("expired", record.offset - (this.#next[record.partition] ?? 0), record.timestamp);
+    this.#next[record.partition] = record.offset + 1;
+    this.#all.addRecord(record);
+    this.#matches?.addRecord(record);
   }
 
-  #push(row) {
-    const [last] = this.rows;
-    if (row.skipped && last?.skipped) last.skipped += row.skipped;
-    else this.rows.unshift(row);
-    if (this.rows.length > ROWS_MAX) this.rows.length = ROWS_MAX;
-    this.#show();
+  #passGap({ partition, from, to, reason }) {
+    this.#addGap(reason, to - from);
+    this.#next[partition] = to;
   }
 
-  /** Continues with the newest message. */
-  #skip() {
-    this.#connection.abort();
-    this.#position = null;
-    this.#lateSince = null;
+  #addGap(reason, messages, time) {
+    if (messages <= 0) return;
+    this.#all.addGap(reason, messages, time);
+    this.#matches?.addGap(reason, messages, time);
+  }
+
+  #fail({ error, qrt: code, retryable }) {
+    this.problem = new Problem(0, { title: "Cannot follow the topic", detail: error.message, code, retryable });
+    if (!retryable) this.pause();
+    this.#close(retryable ? "lost" : "refused");
   }
 
   #show() {
-    this.#timer ??= setTimeout(() => {
-      this.#timer = null;
+    this.#showing ??= setTimeout(() => {
+      this.#showing = null;
       this.#changed();
     }, SHOW_EVERY_MS);
   }
 }
 
-const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+/** An event in the form in which a page of a topic has its messages. */
+function recordOf({ message, ts: timestamp, ...fields }) {
+  return { ...fields, timestamp, id: message.id, value: message.payload, value_base64: message.payload_base64 };
+}

@@ -1,31 +1,40 @@
 // One topic, with tabs for messages, live messages and partitions.
-import { topicPath } from "./api.js";
-import { bytes, count, plural, rate } from "./format.js";
+import { call, rightsOn, topicPath } from "./api.js";
+import { bytes, count, noun, plural, rate } from "./format.js";
 import { html } from "./html.js";
 import { Live } from "./live.js";
 import { Messages } from "./messages.js";
 import { Partitions } from "./partitions.js";
 import { PolledView } from "./polled.js";
-import { ProblemNote } from "./problem.js";
 import { link } from "./route.js";
 
-const TABS = [["Messages", "messages", Messages], ["Live", "live", Live], ["Partitions", "partitions", Partitions]];
+const TABS = [
+  { words: "Messages", path: "messages", View: Messages, isFor: (rights) => rights.may_read },
+  { words: "Live", path: "live", View: Live, isFor: (rights) => rights.may_read || rights.may_publish },
+  { words: "Partitions", path: "partitions", View: Partitions, isFor: () => true },
+];
 
 export class Topic extends PolledView {
-  path = topicPath(this.props.name);
+  async fetch(signal) {
+    const { name } = this.props;
+    const [topic, rights] = await Promise.all([call("GET", topicPath(name), { signal }), rightsOn({ topic: name }, signal)]);
+    return { topic, rights };
+  }
 
-  render({ name, pulse, route }, { found: topic, problem }) {
-    const [, , place = "messages"] = route.path;
-    const [, , View] = TABS.find(([, path]) => path === place) ?? TABS[0];
+  render({ name, pulse, route }, { found }) {
+    const { topic, rights } = found ?? {};
+    const tabs = TABS.filter(({ isFor }) => found && isFor(rights));
+    const shown = tabs.find(({ path }) => path === route.path[2]) ?? tabs[0];
+    // With the key, a topic that was created again shows nothing of the earlier one.
     return html`
       <div class="trail"><a href=${link(["topics"])}>Topics</a> <h1 tabindex="-1">${name}</h1></div>
-      <p class="facts">${topic && html`<${Facts} topic=${topic} perSecond=${pulse.now.topics.find((one) => one.name === name)?.rate} />`}</p>
+      <p class="facts">${topic && html`<${Facts} topic=${topic} perSecond=${pulse.topic(name)?.rate} />`}</p>
       <nav class="tabs" aria-label="Topic">
-        ${TABS.map(([words, path]) => html`
-          <a href=${link(["topics", name, path])} aria-current=${path === place ? "page" : null}>${words}</a>`)}
+        ${tabs.map((tab) => html`
+          <a href=${link(["topics", name, tab.path])} aria-current=${tab === shown ? "page" : null}>${tab.words}</a>`)}
       </nav>
-      ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
-      ${topic && html`<${View} topic=${topic} pulse=${pulse} route=${route} />`}`;
+      ${this.status()}
+      ${shown && html`<${shown.View} key=${topic.id} ...${{ topic, rights, pulse, route }} />`}`;
   }
 }
 
@@ -34,7 +43,7 @@ const ACKS = {
 };
 
 const Facts = ({ topic, perSecond }) => html`
-  <span><b>${count(topic.records)}</b> messages published</span>
+  <span><b>${count(topic.records)}</b> ${noun(topic.records, "message")} published</span>
   <span class="pace"><b>${rate(perSecond)}</b> /s</span>
   <span><b>${bytes(topic.bytes)}</b></span>
   <span>${plural(topic.partitions, "partition")}, ${plural(topic.replicas, "replica")} each</span>

@@ -97,6 +97,24 @@ impl Browser {
         self.post(&path, &json!({ "text": text }));
     }
 
+    /// Runs JavaScript in the page, and returns what it returns.
+    pub(crate) fn script(&self, script: &str) -> Value {
+        self.run(script, &json!([]))
+    }
+
+    /// Replaces the text of a field.
+    pub(crate) fn replace(&self, selector: &str, text: &str) {
+        // Ctrl+A, and the key that releases Ctrl.
+        self.write(selector, &format!("\u{e009}a\u{e000}{text}"));
+    }
+
+    /// Opens a further window, in which the next calls act. The others stay visible.
+    pub(crate) fn open_another(&self, url: &str) {
+        let opened = self.post("/window/new", &json!({ "type": "window" }));
+        self.post("/window", &json!({ "handle": opened["handle"] }));
+        self.open(url);
+    }
+
     /// The status and the body that the page gets for a path, with a space between them.
     pub(crate) fn fetch(&self, path: &str) -> String {
         let script =

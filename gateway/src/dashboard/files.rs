@@ -31,15 +31,15 @@ macro_rules! files {
 }
 
 /// Name and content of each file, sorted by name.
-const FILES: [(&str, &[u8]); 64] = files! {
+const FILES: [(&str, &[u8]); 66] = files! {
     "api.js" "app.js" "attention.js" "balance.js" "brokers.js" "bytes.js" "change-job.js" "chart.js" "charts.js" "clients.js" "connections.js"
     "delete-group.js"
-    "delete-topic.js" "dialog.js" "effects.js" "events.js" "format.js" "group.js" "groups.js" "header.js"
+    "delete-topic.js" "dialog.js" "effects.js" "format.js" "freshness.js" "group.js" "groups.js" "header.js"
     "health.js" "history.js" "html.js" "icon.svg" "jobs.js" "json.js" "listing.js" "live.js"
     "login.js" "member.js" "messages.js" "new-topic.js" "overview.js" "pages.js" "partitions.js" "polled.js"
     "pause-group.js" "problem.js" "publish.js" "pulse.js" "quotas.js" "record.js" "redrive-group.js" "replicas.js"
-    "reset-group.js" "route.js" "rules.js" "sorted-table.js" "search.js" "spark.js" "style.css" "tail.js" "theme-switch.js"
-    "theme.js" "topic.js" "topics.js" "vendor/README.md" "vendor/htm.LICENSE" "vendor/htm.mjs"
+    "reset-group.js" "route.js" "rows.js" "rules.js" "sorted-table.js" "search.js" "spark.js" "style.css" "tail.js" "theme-switch.js"
+    "theme.js" "topic-link.js" "topic.js" "topics.js" "vendor/README.md" "vendor/htm.LICENSE" "vendor/htm.mjs"
     "vendor/preact.LICENSE" "vendor/preact.mjs" "vendor/uPlot.LICENSE" "vendor/uPlot.iife.min.js"
     "vendor/uPlot.min.css"
 };

@@ -32,7 +32,7 @@ const PREVIEWERS: [&str; 8] = [
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .undocumented(MethodFilter::GET, "/login", Guard::Public, login)
+        .undocumented(MethodFilter::GET, "/login", Guard::Public, open_link)
         .undocumented(MethodFilter::POST, "/logout", Guard::Authenticated, logout)
 }
 
@@ -42,10 +42,29 @@ struct LoginQuery {
     token: String,
 }
 
-async fn login(
+/// A browser is sent to the page that explains a failure. Its address has only the status, so that
+/// no link can make the page show a text.
+async fn open_link(
     State(app): State<App>,
     method: Method,
     headers: HeaderMap,
+    link: Result<QueryParameters<LoginQuery>, Problem>,
+) -> Response {
+    let problem = match login(&app, method, &headers, link).await {
+        Ok(response) => return response,
+        Err(problem) => problem.into_response(),
+    };
+    if has_word(&headers, "accept", &["text/html"]) {
+        Redirect::to(&format!("/#/login/{}", problem.status().as_u16())).into_response()
+    } else {
+        problem
+    }
+}
+
+async fn login(
+    app: &App,
+    method: Method,
+    headers: &HeaderMap,
     link: Result<QueryParameters<LoginQuery>, Problem>,
 ) -> Result<Response, Problem> {
     // The error does not repeat the query, because the query holds the token.
@@ -58,15 +77,15 @@ async fn login(
     if method == Method::HEAD {
         return Ok(uncached.into_response());
     }
-    if is_preview(&headers) {
+    if is_preview(headers) {
         // A browser discards a prefetch that has failed, and asks again when the link is opened.
         let detail = "a preview does not log in: open the link in a browser";
         return Ok((uncached, Problem::forbidden(detail)).into_response());
     }
-    let mut redeemed = redeem(&app, &link.token).await?;
+    let mut redeemed = redeem(app, &link.token).await?;
     if redeemed.is_none() {
         app.catch_up_before("this login link is unknown").await?;
-        redeemed = redeem(&app, &link.token).await?;
+        redeemed = redeem(app, &link.token).await?;
     }
     let now = app.clock().wall();
     let known = redeemed
@@ -109,16 +128,15 @@ async fn redeem(app: &App, token: &str) -> Result<Option<(String, bool)>, Proble
     })
 }
 
+fn has_word(headers: &HeaderMap, name: &str, words: &[&str]) -> bool {
+    let value = headers.get(name).and_then(|value| value.to_str().ok());
+    let value = value.unwrap_or_default().to_ascii_lowercase();
+    words.iter().any(|word| value.contains(word))
+}
+
 fn is_preview(headers: &HeaderMap) -> bool {
-    let has = |name: &str, words: &[&str]| {
-        let value = headers.get(name).and_then(|value| value.to_str().ok());
-        let value = value.unwrap_or_default().to_ascii_lowercase();
-        words.iter().any(|word| value.contains(word))
-    };
-    PURPOSES
-        .iter()
-        .any(|name| has(name, &["prefetch", "preview"]))
-        || has("user-agent", &PREVIEWERS)
+    let is_marked = |name: &&str| has_word(headers, name, &["prefetch", "preview"]);
+    PURPOSES.iter().any(is_marked) || has_word(headers, "user-agent", &PREVIEWERS)
 }
 
 async fn logout(State(app): State<App>, caller: Caller) -> Result<Response, Problem> {

@@ -12,6 +12,7 @@ mod login;
 mod pulse;
 mod rates;
 mod recorder;
+mod rights;
 mod snapshot;
 mod viewer;
 
@@ -26,5 +27,6 @@ pub(crate) fn routes() -> Routes {
         .merge(groups::routes())
         .merge(administration::routes())
         .merge(pulse::routes())
+        .merge(rights::routes())
         .merge(login::routes())
 }

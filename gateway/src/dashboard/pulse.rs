@@ -50,7 +50,7 @@ struct TopicLine<'a> {
     rate: Option<f32>,
 }
 
-/// Decides which actions the page offers. A topic permission is true if it holds for at least one
+/// Decides which views the page offers. A topic permission is true if it holds for at least one
 /// topic.
 #[derive(Serialize)]
 struct CallerPermissions<'a> {
@@ -61,13 +61,10 @@ struct CallerPermissions<'a> {
     may: BTreeMap<&'static str, bool>,
 }
 
-const OFFERED: [(&str, Permission); 7] = [
+const OFFERED: [(&str, Permission); 4] = [
     ("may_administer", Permission::ManageCluster),
-    ("may_change_groups", Permission::ManageGroup),
     ("may_create", Permission::Create),
-    ("may_delete", Permission::Delete),
     ("may_monitor", Permission::DescribeCluster),
-    ("may_publish", Permission::Publish),
     ("may_see_groups", Permission::DescribeGroup),
 ];
 

@@ -180,10 +180,10 @@ impl FromStr for End {
     }
 }
 
-/// The parts of `kind:value`. A time ago is of the kind `time`, unless it lacks a unit: `-5` could
-/// also mean records.
+/// The parts of `kind:value`. A timestamp is of the kind `time`. So is a time ago, unless it lacks
+/// a unit: `-5` could also mean records.
 fn kind_and_value(text: &str) -> Option<(&str, &str)> {
-    if text.starts_with('-') && has_unit(text) {
+    if (text.starts_with('-') && has_unit(text)) || rfc3339::parse(text).is_some() {
         Some(("time", text))
     } else {
         text.split_once(':')
@@ -228,6 +228,9 @@ mod tests {
     fn start_is_parsed_as_documented() {
         assert_eq!("earliest".parse(), Ok(Start::Earliest));
         assert_eq!("latest".parse(), Ok(Start::Latest));
+        let copied = "2027-01-05T11:52:24.120Z";
+        let named: Start = format!("time:{copied}").parse().unwrap();
+        assert_eq!(copied.parse(), Ok(named));
         assert_eq!("offset:42".parse(), Ok(Start::Offset(42)));
         assert_eq!("last:10".parse(), Ok(Start::Last(10)));
         assert_eq!(

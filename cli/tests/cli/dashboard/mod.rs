@@ -1,5 +1,10 @@
 //! The dashboard in a real browser, with a cluster that loses a broker.
 
+mod claims;
+mod freshness;
+mod live;
+mod ways_out;
+
 use quorate_tests::could_not_run;
 use rustix::process::Signal;
 
@@ -28,6 +33,63 @@ fn cluster(home: &Home, brokers: &str) -> JsonProcess {
         "--json",
     ];
     JsonProcess::start(&mut home.command(&arguments))
+}
+
+/// A browser that is logged in to a cluster with the topic `pay`.
+struct Scene {
+    browser: Browser,
+    ready: serde_json::Value,
+    _dev: JsonProcess,
+    home: Home,
+}
+
+impl Scene {
+    fn start(test: &str, brokers: &str) -> Option<Self> {
+        let home = Home::new();
+        let browser = window(test, &home)?;
+        let mut dev = cluster(&home, brokers);
+        let ready = dev.event("ready");
+        home.json(&["topic", "create", "pay", "--partitions", "3"]);
+        browser.open(ready["dashboard_url"].as_str().unwrap());
+        browser.see(".topics", "pay");
+        Some(Self {
+            browser,
+            ready,
+            _dev: dev,
+            home,
+        })
+    }
+
+    fn go(&self, fragment: &str) {
+        self.browser
+            .script(&format!("location.hash = {fragment:?}"));
+    }
+
+    /// Runs a command whose arguments have no spaces.
+    fn must(&self, line: &str) {
+        let ran = self.home.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
+    }
+
+    /// The first broker serves the page.
+    fn signal(&self, broker: usize, signal: Signal) {
+        let pid = self.ready["brokers"][broker]["pid"].as_i64().unwrap();
+        kill(i32::try_from(pid).unwrap(), signal);
+    }
+
+    /// From now on, `instead` answers the page's requests whose paths contain `path`. It is a
+    /// function of JavaScript that gets the means to send the request, and its options.
+    fn intercept(&self, path: &str, instead: &str) {
+        self.browser.script(&format!(
+            "const real = window.real ??= fetch.bind(window);
+             window.fetch = (path, options) => path.includes({path:?})
+                 ? ({instead})(() => real(path, options), options) : real(path, options);"
+        ));
+    }
+
+    fn stop_intercepting(&self) {
+        self.browser.script("window.fetch = window.real");
+    }
 }
 
 #[quorate_tests::test]
@@ -144,6 +206,7 @@ fn dashboard_resets_and_deletes_a_consumer_group() {
     browser.see(".facts", "5 parked");
     browser.click("main button", "Deliver again");
     browser.click("dialog button", "Deliver again");
+    browser.see(".result", "5 parked messages will be delivered again");
     browser.see(".facts", "5 messages behind");
     browser.click("main button", "Delete group");
     browser.write("dialog input", "billing");
