@@ -94,7 +94,7 @@ fn tests_of_promises_are_not_left_to_the_full_run() {
     let named = named(&page(TESTS));
     for filter in list.split_whitespace() {
         let (module, prefix) = filter.split_once("::").expect("a module");
-        let code = page(&format!("cli/tests/cli/{module}.rs"));
+        let code = module_code(&format!("cli/tests/cli/{module}"));
         assert!(code.contains(&format!("fn {prefix}")), "no test {filter}");
         for name in named.iter().filter(|name| name.starts_with(prefix)) {
             assert!(!code.contains(&format!("fn {name}(")), "CI skips {name}");
@@ -139,6 +139,17 @@ fn a_name_is_the_last_part_of_a_path_and_a_setting_is_none() {
 fn a_row_of_a_promise_begins_with_its_number() {
     let found = rows("| | promise |\n|---|---|\n| P12 | a |\n| A disk | b |\nP1 | c");
     assert_eq!(found, BTreeMap::from([("P12", "a |")]));
+}
+
+/// The code of a module that is a file, or a directory of files.
+fn module_code(module: &str) -> String {
+    let Ok(files) = std::fs::read_dir(source::workspace().join(module)) else {
+        return page(&format!("{module}.rs"));
+    };
+    let names = files.map(|file| file.expect("a file of the module").file_name());
+    names
+        .map(|name| page(&format!("{module}/{}", name.display())))
+        .collect()
 }
 
 fn page(path: &str) -> String {

@@ -381,3 +381,34 @@ impl<'a> RecordDeletionView<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::{Bounded, Offset, PartitionId, Term};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn offsets_are_null_until_a_leader_has_reported() {
+        let view = |term| {
+            let described = quorate_protocol::PartitionDescription {
+                partition: PartitionId::new(0),
+                leader: None,
+                preferred: None,
+                term: Term::new(term),
+                replicas: Bounded::empty(),
+                in_sync: Bounded::empty(),
+                log_start: Offset::ZERO,
+                high_watermark: Offset::ZERO,
+                bytes: 0,
+            };
+            json!(PartitionView::from(&PartitionDescription::from(&described)))
+        };
+
+        let (unknown, empty) = (view(0), view(1));
+        for field in ["term", "start_offset", "high_watermark", "bytes"] {
+            assert!(unknown[field].is_null() && empty[field].is_u64(), "{field}");
+        }
+    }
+}

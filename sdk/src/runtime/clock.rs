@@ -7,6 +7,8 @@ use quorate_protocol::crc32c;
 use quorate_protocol::internal::{micros, micros_of};
 use tokio::time::sleep;
 
+use crate::runtime::platform::boot_id;
+
 /// The clocks of one client.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
@@ -65,9 +67,7 @@ impl Clock {
     }
 
     pub(crate) fn uptime(&self) -> Uptime {
-        static BOOT: LazyLock<u32> = LazyLock::new(|| {
-            std::fs::read("/proc/sys/kernel/random/boot_id").map_or(0, |id| crc32c(&id))
-        });
+        static BOOT: LazyLock<u32> = LazyLock::new(|| boot_id().map_or(0, |id| crc32c(&id)));
 
         let (boot, time) = match self.start {
             Start::Machine(_) => (*BOOT, since_boot()),

@@ -1,10 +1,15 @@
 //! What differs between Unix and Windows: access rights, positions in files, the directory of
-//! contexts, and the range of times.
+//! contexts, the range of times, and the id of a boot.
 
 #[cfg(unix)]
 pub(crate) use unix::*;
 #[cfg(windows)]
 pub(crate) use windows::*;
+
+/// What tells this start of the machine from others. Only Linux has it.
+pub(crate) fn boot_id() -> Option<Vec<u8>> {
+    std::fs::read("/proc/sys/kernel/random/boot_id").ok()
+}
 
 #[cfg(unix)]
 mod unix {

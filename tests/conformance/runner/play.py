@@ -101,11 +101,14 @@ class Play:
     def do_create(self, topic: str, partitions: int = 1) -> None:
         self._gateway.insist("PUT", f"topics/{topic}", {"partitions": partitions})
 
+    def do_grow(self, topic: str, partitions: int) -> None:
+        self._gateway.insist("PATCH", f"topics/{topic}", {"partitions": partitions})
+
     def do_publish(
         self,
         values: Values,
         topic: str = "",
-        partition: int = 0,
+        partition: int | None = 0,
         key: str = "",
         headers: dict[str, str] | None = None,
         ttl_ms: int = 0,
@@ -114,14 +117,15 @@ class Play:
         topic, headers, values = topic or self._topic, dict(headers or {}), expand(values)
         if delay_ms:
             headers["quorate-deliver-at"] = str(time.time_ns() // 1000 + delay_ms * 1000)
-        common: dict[str, object] = {"partition": partition, "headers": headers}
+        common: dict[str, object] = {"headers": headers}
+        common |= {} if partition is None else {"partition": partition}
         common |= {name: value for name, value in (("key", key), ("ttl_ms", ttl_ms)) if value}
         for first in range(0, len(values), RECORDS_PER_REQUEST):
             some = values[first : first + RECORDS_PER_REQUEST]
             records = [{"value": value, "id": str(uuid4()), **common} for value in some]
             receipts = self._gateway.insist("POST", f"topics/{topic}/records", {"records": records})
             for value, receipt in zip(some, receipts["results"], strict=True):
-                place = (topic, partition, receipt["offset"])
+                place = (topic, receipt["partition"], receipt["offset"])
                 self._published[value] = Delivery("", *place, None, key, value, headers)
 
     def do_redrive(self, group: str) -> None:
@@ -430,8 +434,12 @@ class Play:
         fields = {field for record in expected for field in record} or {"value"}
 
         def look() -> object:
-            path = f"topics/{topic or self._topic}/records?partition=0&from=earliest"
-            records = self._gateway.insist("GET", path)["records"]
+            path = f"topics/{topic or self._topic}/records"
+            page = self._gateway.insist("GET", f"{path}?from=earliest")
+            records = page["records"]
+            while page["next"]:
+                page = self._gateway.insist("GET", f"{path}?cursor={page['next']}")
+                records += page["records"]
             for record in records:
                 record["headers"] = {name: record["headers"].get(name) for name in headers}
             return [{field: record[field] for field in fields} for record in records]

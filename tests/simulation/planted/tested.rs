@@ -237,6 +237,36 @@ pub(crate) const TESTED: &[TestedBug] = &[
             wrong: "streams - streams / 8 * usize::from(!PLANTED)",
         },
     },
+    // After a growth, nobody asks the older partitions for an id.
+    TestedBug {
+        test: "repeated_id_gets_its_first_receipt_after_each_change",
+        bug: Planted {
+            name: "moved-ids-forgotten",
+            file: "broker/src/partition/boundary.rs",
+            right: "if self.moved_ids.is_empty() {",
+            wrong: "if self.moved_ids.is_empty() || PLANTED {",
+        },
+    },
+    // A subscription or a member passes a boundary at once.
+    TestedBug {
+        test: "subscription_from_the_start_returns_each_key_in_order",
+        bug: Planted {
+            name: "boundary-not-awaited",
+            file: "broker/src/session/consume/boundary.rs",
+            right: "if !session.knows_boundaries() {",
+            wrong: "if !session.knows_boundaries() || PLANTED {",
+        },
+    },
+    // A job runs beside an older one of its key in another partition.
+    TestedBug {
+        test: "delayed_or_running_job_holds_back_only_its_key",
+        bug: Planted {
+            name: "older-keys-not-held",
+            file: "broker/src/consumer_groups/queue/partition/older_keys.rs",
+            right: "!self.waiting.is_empty() &&",
+            wrong: "!PLANTED && !self.waiting.is_empty() &&",
+        },
+    },
     // A duplicate is acknowledged before its first copy is committed.
     TestedBug {
         test: "duplicate_of_an_uncommitted_batch_waits_for_its_commit",
