@@ -18,12 +18,12 @@ import { titleOf } from "./health.js";
 import { Topic } from "./topic.js";
 import { Topics } from "./topics.js";
 
-const VIEWS = {
+const VIEWS = new Map(Object.entries({
   balance: Balance, brokers: Brokers, clients: Clients, groups: Groups, history: History, quotas: Quotas, rules: Rules, topics: Topics,
-};
+}));
 
 /** Views of one object, whose name follows in the path. */
-const DETAILS = { groups: Group, topics: Topic };
+const DETAILS = new Map([["groups", Group], ["topics", Topic]]);
 
 class App extends Component {
   state = { route: readRoute() };
@@ -60,7 +60,7 @@ class App extends Component {
   view(route) {
     const [place, name] = route.path;
     if (!mayOpen(this.pulse.now.caller, place)) return html`<${NotAllowed} caller=${this.pulse.now.caller} />`;
-    const View = (name && DETAILS[place]) ?? VIEWS[place] ?? Overview;
+    const View = (name && DETAILS.get(place)) ?? VIEWS.get(place) ?? Overview;
     return html`<${View} key=${name} name=${name} pulse=${this.pulse} route=${route} />`;
   }
 }
@@ -81,7 +81,8 @@ class Boundary extends Component {
 
 const NotAllowed = ({ caller }) => html`
   <h1 tabindex="-1">No permission</h1>
-  <p class="empty">${caller.name} may not see this page. An administrator can change that with <code>quorate acl allow</code>.</p>`;
+  <p class="empty">${caller.name} may not see this page. Rules and History are for administrators. They can allow the other
+    pages with <code>quorate acl allow</code>.</p>`;
 
 /** The key `/` moves the focus to the view's search field. */
 function focusSearch(event) {

@@ -54,7 +54,7 @@ export class LaggingGroups extends PolledView {
         <h2>Groups that lag</h2>
         ${this.status()}
         <${Incomplete} found=${found} />
-        ${lagging.length > 0 && html`<${GroupTable} groups=${lagging.slice(0, NAMED)} />`}
+        ${lagging.length > 0 && html`<${GroupTable} groups=${lagging.slice(0, NAMED)} incomplete=${found.incomplete} />`}
         ${lagging.length === 0 && !problem && !found.incomplete && html`<p class="quiet">No group is behind.</p>`}
         ${lagging.length > NAMED && html`
           <p><a href=${link(["groups"])}>${plural(lagging.length - NAMED, "more group lags", "more groups lag")}</a></p>`}

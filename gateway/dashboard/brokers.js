@@ -17,7 +17,7 @@ export function Brokers({ pulse }) {
       ${cluster.balancer_paused && html`
         <p><b class="warn">The balancer is paused.</b> It starts no move until <code>quorate cluster balance resume</code>.</p>`}
     </div>
-    <${BrokerTable} cluster=${cluster} full />
+    <${BrokerTable} pulse=${pulse} full />
     <section>
       <h2>Leaders and replicas</h2>
       <${Leaders} pulse=${pulse} cluster=${cluster} />
@@ -43,7 +43,7 @@ function ZoneLoss({ cluster: { brokers, partitions, zones, survives_zone_loss: s
   return html`<p><b class="warn">The cluster does not survive the loss of every zone.</b> ${risks.join(" ")}</p>`;
 }
 
-export const BrokerTable = ({ cluster, full }) => html`
+export const BrokerTable = ({ pulse: { now: { cluster, rates } }, full }) => html`
   <div class="scroll" tabindex="0" role="group" aria-label="Brokers"><table class="cards brokers">
     <thead><tr>
       <th>Broker</th><th>State</th>
@@ -52,10 +52,11 @@ export const BrokerTable = ({ cluster, full }) => html`
       <th class="number">Clock</th><th class="number">Uptime</th>
       ${full && html`<th>Client address</th><th>Peer address</th><th>Version</th>`}
     </tr></thead>
-    <tbody>${cluster.brokers.map((broker) => html`<${Row} key=${broker.id} ...${{ broker, cluster, full }} />`)}</tbody>
+    <tbody>${cluster.brokers.map((broker) => html`<${Row} key=${broker.id} ...${{ broker, cluster, full }} now=${rates.at * 1000} />`)}</tbody>
   </table></div>`;
 
-function Row({ broker, cluster, full }) {
+/** `now` is the time of the gateway, because that of the browser may be wrong. */
+function Row({ broker, cluster, full, now }) {
   const gone = broker.state === "down" || broker.uptime_s === null;
   const known = (text) => (gone ? html`<span class="quiet">–</span>` : text);
   const ends = broker.cert_not_after;
@@ -72,7 +73,7 @@ function Row({ broker, cluster, full }) {
     <td class="number" data-name="Leaders">${count(broker.leaders)}</td>
     <td class="number" data-name="Replicas">${count(broker.replicas)}</td>
     <td class="number" data-name="Disk free">${known(broker.starting ? "–" : bytes(broker.disk_free_bytes))}</td>
-    <td class="number ${soon ? "warn" : ""}" data-name="Certificate expires" title=${ends}>${ends ? until(ends) : "–"}</td>
+    <td class="number ${soon ? "warn" : ""}" data-name="Certificate expires" title=${ends}>${ends ? until(ends, now) : "–"}</td>
     <td class="number" data-name="Clock" title=${gone ? null : `Difference to the clock of the broker that serves this page, ± ${broker.clock_error_us} µs`}>${known(clock)}</td>
     <td class="number" data-name="Uptime">${known(duration(broker.uptime_s))}</td>
     ${full && html`

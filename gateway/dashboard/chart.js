@@ -86,7 +86,7 @@ export class Chart extends Component {
       <figure class="chart">
         <figcaption>
           <h2>${title}</h2>
-          <span class="quiet when">${at === null ? "now" : clock(sample.at, true)}</span>
+          <span class="quiet when">${at === null ? "latest" : clock(sample.at, true)}</span>
           <dl>${lines.map((line) => html`
             <div class=${line.tone}><dt>${line.name}</dt><dd>${format(sample[line.field])}</dd></div>`)}
           </dl>

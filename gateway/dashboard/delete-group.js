@@ -19,11 +19,11 @@ export class DeleteGroup extends Component {
   }
 
   render({ group, close }, { typed, effects }) {
-    const { name, members, partitions } = group;
+    const { name, members, partitions, incomplete } = group;
     return html`
       <${Dialog} title="Delete ${name}?" verb="Delete group" danger ready=${typed === name && effects !== null}
                  act=${() => this.remove()} close=${close}>
-        <p>Its positions in ${plural(partitions.length, "partition")} are removed${members.length > 0 &&
+        <p>Its positions in ${incomplete ? "all partitions" : plural(partitions.length, "partition")} are removed${members.length > 0 &&
           `, and its ${plural(members.length, "member")} ${members.length === 1 ? "ends" : "end"}`}. ${effects?.length === 0 &&
           "The topics keep their messages. "}This cannot be undone.</p>
         ${effects && html`<${Effects} effects=${effects} />`}

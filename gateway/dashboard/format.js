@@ -64,8 +64,8 @@ export function exactBytes(n) {
   return `${GROUPED.format(n / 1024 ** unit)} ${UNITS[unit]}`;
 }
 
-/** The time left until a moment: "in 30 days", "expired". */
-export function until(moment, now = Date.now()) {
+/** The time left from `now`, in milliseconds, until a moment: "in 30 days", "expired". */
+export function until(moment, now) {
   const left = (Date.parse(moment) - now) / 1000;
   return left <= 0 ? "expired" : `in ${duration(left)}`;
 }

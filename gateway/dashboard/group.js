@@ -67,10 +67,12 @@ export class Group extends PolledView {
 }
 
 function Facts({ group }) {
-  const { partitions, members } = group;
+  const { partitions, members, incomplete } = group;
+  if (incomplete && partitions.length === 0) return html`<span>Its positions are unknown.</span>`;
   const sum = (field) => partitions.reduce((all, one) => all + one[field], 0);
   const oldest = Math.max(0, ...partitions.map((one) => one.lag_seconds));
   return html`
+    ${incomplete && html`<span class="warn">At least:</span>`}
     <span><b>${count(sum("lag"))}</b> ${noun(sum("lag"), "message")} behind</span>
     ${partitions.some((one) => one.waiting !== null) && ["waiting", "running", "delayed"].map((state) => html`
       <span><b>${count(sum(state))}</b> ${state === "delayed" ? "retrying or delayed" : state}</span>`)}
@@ -99,7 +101,9 @@ const DeadLetters = ({ pulse, name, letters }) => html`
   </section>`;
 
 function Partitions({ pulse, group }) {
-  if (group.partitions.length === 0) return html`<p class="quiet">The group has consumed no partition yet.</p>`;
+  if (group.partitions.length === 0) {
+    return html`<p class="quiet">${group.incomplete ? "No leader has reported a position." : "The group has consumed no partition yet."}</p>`;
+  }
   const members = new Map(group.members.map((member) => [member.id, member]));
   return html`
     <div class="scroll" tabindex="0" role="group" aria-label="Partitions"><table class="cards">

@@ -30,7 +30,7 @@ export class Groups extends PolledView {
       ${this.status()}
       <${Incomplete} found=${found} />
       ${found && groups.length === 0 && html`<${NoGroups} />`}
-      ${matching.length > 0 && html`<${GroupTable} groups=${matching} />`}
+      ${matching.length > 0 && html`<${GroupTable} groups=${matching} incomplete=${found.incomplete} />`}
       ${groups.length > 0 && matching.length === 0 && html`<p class="empty">No group name contains “${wanted}”.</p>`}`;
   }
 }
@@ -45,18 +45,19 @@ const NoGroups = () => html`
     <pre>quorate sub orders --group billing</pre>
   </div>`;
 
-export const GroupTable = ({ groups }) => html`
+export const GroupTable = ({ groups, incomplete }) => html`
   <${SortedTable} label="Consumer groups" classes="cards groups" columns=${COLUMNS} items=${groups}
-                  row=${(group) => html`<${Row} key=${group.name} group=${group} />`} />`;
+                  row=${(group) => html`<${Row} key=${group.name} group=${group} incomplete=${incomplete} />`} />`;
 
-function Row({ group }) {
-  const known = (value, format) => (value === null ? "–" : format(value));
+function Row({ group, incomplete }) {
+  // Without some partitions, a number is only a lower bound, and 0 says nothing.
+  const known = (value, format) => (value === null || (incomplete && value === 0) ? "–" : `${incomplete ? "≥ " : ""}${format(value)}`);
   return html`<tr>
     <th scope="row"><a href=${link(["groups", group.name])}>${group.name}</a>
       ${group.paused && html`${" "}<small class="state suspect warn">paused</small>`}
       ${group.dead_letters?.count > 0 && html`${" "}<small class="state suspect warn">${plural(group.dead_letters.count, "dead letter")}</small>`}</th>
     <td data-name="Members"><${Members} members=${group.members} lag=${group.lag} /></td>
-    <td class="number" data-name="Messages behind">${count(group.lag)}</td>
+    <td class="number" data-name="Messages behind">${known(group.lag, count)}</td>
     <td class="number" data-name="Time behind">${known(group.lag_seconds, duration)}</td>
     <td class="number ${group.aside > 0 ? "warn" : ""}" data-name="Parked">${known(group.aside, count)}</td>
     <td class="names" data-name="Topics">${group.topics.join(", ")}</td>

@@ -33,7 +33,8 @@ export function titleOf(pulse) {
 }
 
 function whyUnknown(problem, arrival) {
-  return `No current state for ${arrival.age}. ${problem?.message ?? `Waiting for the broker at ${location.host}.`}`;
+  const cause = problem?.message ?? `Waiting for the broker at ${location.host}.`;
+  return `No current state for ${arrival.age}. ${cause} The dashboard of another broker may work.`;
 }
 
 function fine({ brokers, partitions }) {

@@ -1,7 +1,7 @@
 // Shows messages as they arrive, and a form to publish one.
 import { plural } from "./format.js";
 import { Component, html } from "./html.js";
-import { ProblemNote } from "./problem.js";
+import { Leaderless, ProblemNote, leaderlessOf } from "./problem.js";
 import { Publish } from "./publish.js";
 import { Record, RecordTitles, keyed, positionOf } from "./record.js";
 import { ROWS_MAX } from "./rows.js";
@@ -32,6 +32,11 @@ class Arrivals extends Component {
   componentDidMount() {
     document.addEventListener("visibilitychange", this.seen);
     this.update();
+  }
+
+  /** The tail says when to draw. With every poll too, a slow page would do nothing else. */
+  shouldComponentUpdate({ topic }, state) {
+    return state !== this.state || String(leaderlessOf(topic)) !== String(leaderlessOf(this.props.topic));
   }
 
   componentWillUnmount() {
@@ -67,6 +72,7 @@ class Arrivals extends Component {
                  value=${wanted} onInput=${(event) => this.filter(event.target.value)} />
         </div>
         ${problem && html`<${ProblemNote} problem=${problem} />`}
+        <${Leaderless} partitions=${leaderlessOf(topic)} />
         ${state === "live" && records.length === 0 && html`<${Waiting} ...${{ topic, rights, wanted }} />`}
         <ol class="records ${keyed(records)}">
           ${records.length > 0 && html`<${RecordTitles} />`}

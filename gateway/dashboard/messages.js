@@ -2,7 +2,7 @@
 import { count, plural } from "./format.js";
 import { Component, html } from "./html.js";
 import { PageReader } from "./pages.js";
-import { ProblemNote } from "./problem.js";
+import { Leaderless, ProblemNote, leaderlessOf } from "./problem.js";
 import { Record, RecordTitles, keyed, positionOf } from "./record.js";
 import { link } from "./route.js";
 import { SearchForm, SearchStatus, filterOf } from "./search.js";
@@ -36,7 +36,7 @@ export class Messages extends Component {
   }
 
   get leaderless() {
-    return this.partitions.filter(({ leader }) => leader === null).map(({ partition }) => partition);
+    return leaderlessOf(this.props.topic);
   }
 
   componentWillUnmount() {
@@ -119,6 +119,7 @@ export class Messages extends Component {
     const { from, asked, merges, filter, at, down } = this.position;
     const { fresh, scope } = this;
     const records = page?.records ?? [];
+    const exists = this.partitions.length > 0;
     return html`
       <div class="tools">
         <${From} key=${from} from=${from} go=${(from) => this.go({ from })} />
@@ -130,7 +131,8 @@ export class Messages extends Component {
       ${page && !page.complete && html`<${Unread} page=${page} leaderless=${this.leaderless} loading=${loading && !filter} />`}
       ${filter && page && html`<${SearchStatus} ...${{ filter, page, scope }} running=${loading}
         stop=${() => this.stop()} resume=${() => this.read()} />`}
-      ${!filter && !loading && page?.complete && records.length === 0 && html`<${Nothing} topic=${topic} rights=${rights} scope=${scope} />`}
+      ${!exists && html`<p class="empty">The topic has no partition ${asked}.</p>`}
+      ${exists && !filter && !loading && page?.complete && records.length === 0 && html`<${Nothing} topic=${topic} rights=${rights} scope=${scope} />`}
       ${records.length > 0 && html`
         <ol class="records ${loading && !filter ? "loading" : ""} ${keyed(records)}">
           <${RecordTitles} />
@@ -152,8 +154,7 @@ export class Messages extends Component {
 function Unread({ page, leaderless, loading }) {
   const missing = page.unread.filter((partition) => leaderless.includes(partition));
   if (missing.length === 0) return loading && html`<p class="quiet" role="status">Loading …</p>`;
-  const subject = missing.length === 1 ? `Partition ${missing} has` : `The partitions ${missing.join(", ")} have`;
-  return html`<p class="warn unread" role="status">${subject} no leader. Those messages are missing here until there is one.</p>`;
+  return html`<${Leaderless} partitions=${missing} />`;
 }
 
 const STARTS = { newest: "Newest first", oldest: "Oldest first", offset: "From offset", time: "From time" };
@@ -206,7 +207,7 @@ const ChoosePartition = ({ topic, asked, merges, go }) => html`
   </select>`;
 
 const Nothing = ({ topic, rights, scope }) => (topic.records === 0 && rights.may_publish
-  ? html`<div class="empty"><p>No messages yet. Publish one under
+  ? html`<div class="empty"><p>No messages yet. Publish one under${" "}
       <a href=${link(["topics", topic.name, "live"])}>Live</a>, or in a terminal:</p>
       <pre>quorate pub ${topic.name} hello</pre></div>`
   : html`<p class="empty">No messages${scope} are stored.</p>`);

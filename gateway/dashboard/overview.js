@@ -40,7 +40,7 @@ export function Overview({ pulse }) {
     ${cluster && html`
       <section>
         <h2>Brokers</h2>
-        <${BrokerTable} cluster=${cluster} />
+        <${BrokerTable} pulse=${pulse} />
       </section>`}`;
 }
 

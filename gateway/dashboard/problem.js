@@ -25,3 +25,12 @@ export const ProblemNote = ({ problem, again, unknown }) => html`
       ${problem.code && html` More: <code>quorate explain ${problem.code}</code>`}</p>
     ${again && problem.retryable && html`<button onClick=${again}>Try again</button>`}
   </div>`;
+
+export const leaderlessOf = (topic) => topic.partition_list.filter(({ leader }) => leader === null).map(({ partition }) => partition);
+
+/** Names the partitions whose messages a list lacks. */
+export function Leaderless({ partitions }) {
+  const subject = partitions.length === 1 ? `Partition ${partitions} has` : `The partitions ${partitions.join(", ")} have`;
+  return partitions.length > 0 && html`
+    <p class="warn unread" role="status">${subject} no leader. Those messages are missing here until there is one.</p>`;
+}

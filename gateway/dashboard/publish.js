@@ -76,7 +76,7 @@ export class Publish extends Component {
           </div>
         </details>
         <div class="answers">
-          <small class="quiet">Ctrl Enter</small>
+          ${state.busy ? html`<span class="quiet">Waiting for the broker …</span>` : html`<small class="quiet">Ctrl Enter</small>`}
           <button class="main" disabled=${state.busy}>Publish</button>
         </div>
         ${state.problem && html`<${ProblemNote} problem=${state.problem} again=${() => this.publish()}

@@ -41,7 +41,7 @@ export class Topics extends Component {
 const NoTopics = ({ caller }) => !caller.may_create ? html`
   <p class="empty">There is no topic that ${caller.name} may see.</p>` : html`
   <div class="empty">
-    <p>There are no topics yet. Create one here, or in a terminal:</p>
+    <p>There are no topics${!caller.may_administer && ` that ${caller.name} may see`} yet. Create one here, or in a terminal:</p>
     <pre>quorate topic create orders${"\n"}quorate pub orders hello</pre>
   </div>`;
 

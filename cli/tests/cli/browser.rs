@@ -125,6 +125,13 @@ impl Browser {
             .to_owned()
     }
 
+    /// Makes the page so many times slower.
+    pub(crate) fn throttle(&self, factor: u32) {
+        let params = json!({ "rate": factor });
+        let command = json!({ "cmd": "Emulation.setCPUThrottlingRate", "params": params });
+        self.post("/goog/cdp/execute", &command);
+    }
+
     /// How many pixels of the page or of a table are off a screen of this width.
     pub(crate) fn overflow_at(&self, width: u32) -> i64 {
         let screen =

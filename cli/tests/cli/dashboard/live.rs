@@ -82,3 +82,19 @@ fn match_outlasts_other_messages_but_not_its_topic() {
     browser.see(".records .value", "needle-3");
     assert_eq!(values(&scene), ["needle-3"]);
 }
+
+#[quorate_tests::test]
+fn slow_page_skips_to_the_end_of_a_burst() {
+    let Some(scene) = Scene::start("slow_page_skips_to_the_end_of_a_burst", "1") else {
+        return;
+    };
+    let browser = &scene.browser;
+    scene.go("#/topics/pay/live");
+    browser.see(".tools .state.up", "Live");
+
+    browser.throttle(6);
+    scene.must("pub pay burst --count 200000 --partition 0");
+    scene.must("pub pay end --partition 0");
+    browser.see(".records > :nth-child(2)", "end");
+    browser.see(".health:not(.unknown)", "");
+}

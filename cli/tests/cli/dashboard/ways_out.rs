@@ -75,6 +75,11 @@ fn messages_of_a_partition_without_a_leader_follow_the_others() {
     browser.see(".unread", "has no leader");
     browser.see(".records:has(> :nth-child(3))", "in-");
 
+    browser.click(".tabs a", "Live");
+    browser.see("section .unread", "has no leader");
+    browser.click(".tabs a", "Messages");
+    browser.see(".unread", "has no leader");
+
     scene.signal(2, Signal::CONT);
     browser.see("main:not(:has(.unread, .problem)) .pager", "3 messages");
 }
