@@ -165,7 +165,7 @@ impl TopicSetting {
             name: "store_publisher",
             kind: SettingKind::Flag,
             default: "false",
-            about: "each new record names the principal that has published it; clients of 0.9 cannot read such records",
+            about: "each new record names the principal that has published it",
             update: field!(8, store_publisher),
         },
     ];

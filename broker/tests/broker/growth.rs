@@ -230,6 +230,61 @@ async fn subscription_from_the_start_returns_each_key_in_order() {
     assert_eq!(turns, vec![expected; 12]);
 }
 
+#[quorate_tests::test]
+async fn atomic_batch_without_a_key_is_a_duplicate_after_each_change() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    grow(&client, 2).await;
+    let producer = client.producer("jobs").await.unwrap();
+
+    for count in [2, 4, 7] {
+        grow(&client, count).await;
+        for batch in 0..16 {
+            let messages = [0, 1, 2].map(|at| Message::new("x").id(MessageId::new(batch * 3 + at)));
+            for delivery in producer.send_atomic_as(messages, true).await.unwrap() {
+                assert_eq!(delivery.await.unwrap().duplicate, count > 2);
+            }
+        }
+    }
+}
+
+#[quorate_tests::test]
+async fn reset_group_gets_each_key_in_order_again() {
+    let brokers = Brokers::new(3);
+    let runs = brokers.start_cluster(3).await;
+    let client = brokers.application(&runs).await;
+    client
+        .admin()
+        .create_topic("jobs")
+        .partitions(3)
+        .await
+        .unwrap();
+    for (turn, count) in [3, 5, 10].into_iter().enumerate() {
+        grow(&client, count).await;
+        let keyed = |key: u8| Message::new(turn.to_string()).key(vec![key]);
+        publish(&client, (0..200).map(|number| keyed(number % 50))).await;
+    }
+
+    for _ in 0..4 {
+        let mut group = member(&client, "key").await.unwrap();
+        let mut turns = vec![String::new(); 50];
+        for _ in 0..600 {
+            let job = next(&mut group).await;
+            turns[usize::from(job.key.as_ref().unwrap()[0])] += job.text().unwrap();
+            job.ack();
+        }
+        assert_eq!(turns, vec!["000011112222"; 50]);
+
+        group.commit().await.unwrap();
+        group.close().await;
+        client
+            .admin()
+            .reset_group("key", Start::Earliest)
+            .await
+            .unwrap();
+    }
+}
+
 async fn assert_refused(client: &Client, cause: &str) {
     let change = client.admin().alter_topic("jobs").partitions(2);
     let refused = change.await.unwrap_err();

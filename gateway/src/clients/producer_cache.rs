@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate::{
-    AckLevel, Compression, Delivery, Error, ErrorCode, Message, MessageId, Outcome, Producer,
-    Receipt,
+    AckLevel, Compression, Delivery, Error, ErrorCode, Message, Outcome, Producer, Receipt,
 };
 use quorate_protocol::{Access, Permission};
 
@@ -37,8 +36,8 @@ pub(crate) enum Batching {
     Checked,
     /// In one batch, so all messages have the same outcome.
     Atomic {
-        /// The id that chooses the partition, as a key would.
-        placed_by: Option<MessageId>,
+        /// Its ids occur in no other batch, so the first one may choose the partition.
+        is_repeated_whole: bool,
     },
 }
 
@@ -282,13 +281,11 @@ async fn send(
                 accepted.push(delivery);
             }
         }
-        Batching::Atomic { placed_by } => {
-            let partition = placed_by.map(|id| producer.partition_of(id.get().to_be_bytes()));
-            let batch = messages.iter().map(|message| match partition {
-                Some(partition) => message.clone().partition(partition.get()),
-                None => message.clone(),
-            });
-            match producer.send_atomic(batch.collect::<Vec<_>>()).await {
+        Batching::Atomic { is_repeated_whole } => {
+            match producer
+                .send_atomic_as(messages.to_vec(), is_repeated_whole)
+                .await
+            {
                 Ok(deliveries) => {
                     is_accepted.store(true, Ordering::Relaxed);
                     accepted.extend(deliveries.into_iter().map(Ok));

@@ -139,12 +139,12 @@ impl PublishRequest {
         copies * (further * (MESSAGE_OVERHEAD + traces) + headers.sum::<usize>()) as u64
     }
 
-    /// The id that chooses the partition of an atomic batch without a key and a partition.
+    /// Whether the first id may choose the partition of an atomic batch without a key and a partition.
     ///
     /// A producer refuses such a batch if it has ids, because another batch may have the same ones
     /// in another order. But random ids, and those of an `Idempotency-Key`, only let this very
     /// request be repeated. The Node package gives random ones to all messages.
-    pub(crate) fn placing_id(&self, defaults: &RequestDefaults) -> Option<MessageId> {
+    pub(crate) fn is_repeated_whole(&self) -> bool {
         let is_free = |record: &RecordFields| {
             let is_placed =
                 record.key.is_some() || record.key_base64.is_some() || record.partition.is_some();
@@ -152,12 +152,7 @@ impl PublishRequest {
             let has_condition = record.expect_end.is_some();
             !is_placed && !has_condition && record.id.as_deref().is_none_or(is_random_uuid)
         };
-        if !self.records.iter().all(is_free) {
-            return None;
-        }
-
-        // An invalid id fails the request when its message is made.
-        self.records.first()?.message_id(0, defaults).ok()?
+        self.records.iter().all(is_free)
     }
 
     pub(crate) fn messages(self, defaults: &RequestDefaults) -> Result<Vec<Message>, Problem> {

@@ -83,8 +83,8 @@ pub(super) async fn publish(
     app.memory_for(&caller)
         .grow_body(&mut permit, publication.overhead(&defaults))?;
     let batching = if publication.atomic {
-        let placed_by = publication.placing_id(&defaults);
-        Batching::Atomic { placed_by }
+        let is_repeated_whole = publication.is_repeated_whole();
+        Batching::Atomic { is_repeated_whole }
     } else {
         Batching::Independent
     };

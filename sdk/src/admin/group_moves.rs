@@ -175,9 +175,19 @@ impl ResetGroup {
             }
         }
 
+        let mut grown = Vec::new();
+        if !self.dry_run && links.iter().all(|link| link.knows_boundaries) {
+            grown = admin.grown_topics().await?;
+        }
+
         let mut moved = BTreeMap::new();
         let mut failure = None;
         for topic in topics {
+            if grown.iter().any(|one| one.name.as_str() == topic) {
+                // This keeps each partition behind its boundary until its parents have moved too. The
+                // move itself meets and reports the same errors.
+                self.move_at_all(links, &request(topic, true)).await;
+            }
             let answers = self.move_at_all(links, &request(topic, self.dry_run)).await;
             failure = answers
                 .iter()

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
-    ErrorCode, Growths, OLDER_KEYS_MAX, Offset, Outcome, PartitionId, TopicSettings,
+    ErrorCode, GrownTopic, Growths, ListTopicPage, OLDER_KEYS_MAX, Offset, Outcome, PartitionId,
+    TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, GroupDescription};
@@ -31,6 +33,25 @@ pub struct OlderRecords {
 }
 
 impl Admin {
+    /// The topics that have boundaries, ordered by name.
+    pub(crate) async fn grown_topics(&self) -> Result<Vec<GrownTopic>> {
+        let mut topics: Vec<GrownTopic> = Vec::new();
+        loop {
+            let after = topics
+                .last()
+                .map(|last| last.name.clone())
+                .unwrap_or_default();
+            let request = ListTopicPage { after };
+            let (page, _) = self
+                .ask_with_fields(rpc::LIST_GROWN_TOPICS, &request)
+                .await?;
+            if page.topics.is_empty() {
+                return Ok(topics);
+            }
+            topics.extend(page.topics);
+        }
+    }
+
     /// `has_boundaries`: the cluster has the feature level for them.
     pub(super) async fn check_added_partitions(
         &self,
@@ -71,14 +92,16 @@ impl Admin {
 
     /// The groups that lag somewhere and have consumed this topic.
     async fn groups_of(&self, topic: &str) -> Result<Vec<GroupDescription>> {
+        let mut listed = self.partial_groups().await?.found;
+        listed.retain(|group| group.lag > 0 && group.topics.iter().any(|name| name == topic));
+
         let mut groups = Vec::new();
-        for group in self.partial_groups().await?.found {
-            if group.lag > 0 && group.topics.iter().any(|name| name == topic) {
-                match self.partial_group(&group.name).await {
-                    Ok(described) => groups.push(described.found),
-                    Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => {}
-                    Err(error) => return Err(error),
-                }
+        for described in join_all(listed.iter().map(|group| self.partial_group(&group.name))).await
+        {
+            match described {
+                Ok(described) => groups.push(described.found),
+                Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(groups)

@@ -10,9 +10,9 @@ use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
     GroupOwner, GroupOwners, GroupPauses, GroupSetting, GroupStatuses, GrownTopic, Growths,
-    ListCopies, ListDefinedGroups, ListGroups, ListTopicPage, ListedCopy, MarkCopies, Offset,
-    PauseTimes, PromoteCopy, RestoreGroup, RestoreGroupOwner, RevocationText, Rpc, Text, TopicId,
-    TopicList, TopicSettings, rpc,
+    ListCopies, ListDefinedGroups, ListGroups, ListedCopy, MarkCopies, Offset, PauseTimes,
+    PromoteCopy, RestoreGroup, RestoreGroupOwner, RevocationText, Rpc, Text, TopicId, TopicList,
+    TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, malformed, valid};
@@ -165,19 +165,11 @@ impl Copies {
     /// # Errors
     /// No broker answers.
     pub async fn growths(&self) -> Result<BTreeMap<TopicId, Growths>> {
-        let admin = Admin::new(&self.handle);
-        let (mut growths, mut after) = (BTreeMap::new(), Text::default());
-        loop {
-            let request = ListTopicPage { after };
-            let (page, _) = admin
-                .ask_with_fields(rpc::LIST_GROWN_TOPICS, &request)
-                .await?;
-            let Some(last) = page.topics.last() else {
-                return Ok(growths);
-            };
-            after = last.name.clone();
-            growths.extend(page.topics.into_iter().map(|one| (one.id, one.growths)));
-        }
+        let topics = Admin::new(&self.handle).grown_topics().await?;
+        Ok(topics
+            .into_iter()
+            .map(|one| (one.id, one.growths))
+            .collect())
     }
 
     /// Gives a read-only copy the growths of its source.

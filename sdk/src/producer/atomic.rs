@@ -54,6 +54,20 @@ impl Producer {
         &self,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Vec<Delivery>> {
+        self.send_atomic_as(messages, false).await
+    }
+
+    /// Like [`Self::send_atomic`]. If `is_repeated_whole`, its ids occur in no other batch, so the
+    /// first one may choose the partition. For the gateway. Cancel-safe.
+    ///
+    /// # Errors
+    /// As for `send_atomic`.
+    #[doc(hidden)]
+    pub async fn send_atomic_as(
+        &self,
+        messages: impl IntoIterator<Item = Message>,
+        is_repeated_whole: bool,
+    ) -> Result<Vec<Delivery>> {
         let mut spans = Vec::new();
         let is_traced = is_traced();
         let trace = |mut message| {
@@ -62,7 +76,11 @@ impl Producer {
             }
             message
         };
-        let batch = AtomicBatch::build(&self.shared, messages.into_iter().map(trace));
+        let batch = AtomicBatch::build(
+            &self.shared,
+            messages.into_iter().map(trace),
+            is_repeated_whole,
+        );
 
         let sent = self.reserve_and_accept(batch).await;
         match &sent {
@@ -95,7 +113,7 @@ impl Producer {
     /// As for `send_atomic`; or the buffers are full (`WOULD_BLOCK`).
     #[doc(hidden)]
     pub fn try_send_atomic(&self, messages: &[Message]) -> Result<Vec<Delivery>> {
-        AtomicBatch::build(&self.shared, messages)
+        AtomicBatch::build(&self.shared, messages, false)
             .and_then(|batch| self.accept_atomic(batch, false))
             .map_err(|error| error.in_topic(&self.shared.topic))
     }
@@ -175,6 +193,7 @@ impl AtomicBatch {
     fn build<M: Borrow<Message>>(
         shared: &Shared,
         messages: impl IntoIterator<Item = M>,
+        is_repeated_whole: bool,
     ) -> Result<Self> {
         let now_us = shared.context.core.clock.wall_micros();
         // With one time, the messages become due and expire together.
@@ -243,7 +262,7 @@ impl AtomicBatch {
             return Err(error.with_help("use another ack level"));
         }
         shared.check_condition(first, required.is_some())?;
-        if required.is_none() && ids.len() > 1 {
+        if required.is_none() && ids.len() > 1 && !is_repeated_whole {
             let problem = "has ids but no key or partition, so another partition could store the same ids again";
             return Err(refusal(shared, problem).with_help("give it a key or a partition"));
         }

@@ -32,18 +32,21 @@ pub(super) struct BatchPart {
 /// An atomic batch has one part.
 pub(super) fn split(batch: &BatchBuilder, rule: &SplitRule<'_>) -> Result<Vec<BatchPart>> {
     let bytes = bytes_of(batch);
-    // As in a new atomic batch, messages without a key follow the others.
-    let uses_ids = !rule.is_atomic || batch.record_count() == 1;
-    let mut required = Vec::new();
+    let (mut required, mut first_id) = (Vec::new(), None);
     for_each_record(&bytes, |index, record| {
+        first_id = first_id.or(record.id);
         required.push(if (rule.is_named)(index) {
             Some(rule.partition)
         } else {
-            rule.chooser
-                .required(record.key, record.id.filter(|_| uses_ids))
+            // In an atomic batch, messages without a key follow the others.
+            let id = record.id.filter(|_| !rule.is_atomic);
+            rule.chooser.required(record.key, id)
         });
         Ok(())
     })?;
+    if rule.is_atomic && required.iter().all(Option::is_none) {
+        required = vec![rule.chooser.required(None, first_id)];
+    }
     let others = if rule.is_atomic || rule.has_condition {
         partition_of_all(&required, rule)?
     } else {

@@ -78,6 +78,7 @@ impl ConsumerGroups {
                 self.move_position(group, &partition, self.in_order_of(group, plan.change))
                     .await?;
             }
+            self.note_move(group.id, &partition, !wanted.dry_run);
 
             let position = MovedPosition {
                 topic: partition.spec().name.to_text(),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::num::NonZeroU64;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
@@ -19,7 +20,11 @@ use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupsInner};
 use crate::consumer_groups::strategy::events::OlderKeys;
 use crate::metadata::{decode_question, led_partition, refusal};
+use crate::partition::Partition;
 use crate::peers::{BoxFuture, PeerError, RequestHandler};
+
+/// How long after the dry run of a reset or a replay the change itself is expected.
+const MOVE_EXPECTED_FOR: Duration = Duration::from_secs(5);
 
 impl ConsumerGroups {
     /// The keys of the records that a group has not settled in these parents, each before its
@@ -52,6 +57,38 @@ impl ConsumerGroups {
         Some(all)
     }
 
+    /// Notes that a position is about to be moved, or has been moved.
+    ///
+    /// The positions of a group move one by one. A partition that has moved would pass its boundary
+    /// if it asked a parent that has not. So a dry run comes first, after which each parent says that
+    /// any record may be unfinished.
+    pub(in crate::consumer_groups) fn note_move(
+        &self,
+        group: ConsumerGroupId,
+        partition: &Partition,
+        is_done: bool,
+    ) {
+        let parts = &self.shared.parts;
+        let topology = parts.metadata.topology();
+        let topic = topology.topic(partition.spec().topic);
+        if !topic.is_some_and(|topic| topic.has_grown()) {
+            return;
+        }
+
+        let (position, now) = ((partition.spec().group, group), parts.clock.monotonic());
+        let mut moving = self.shared.moving.lock();
+        moving.retain(|other, until| *other != position && *until > now);
+        if !is_done {
+            moving.insert(position, now + MOVE_EXPECTED_FOR);
+        }
+    }
+
+    fn is_moving(&self, group: ConsumerGroupId, partition: &Partition) -> bool {
+        let moving = self.shared.moving.lock();
+        let until = moving.get(&(partition.spec().group, group));
+        until.is_some_and(|until| *until > self.shared.parts.clock.monotonic())
+    }
+
     /// Lets this broker answer [`Op::PEER_FIND_OLDER`].
     pub(in crate::consumer_groups) fn answer_for_parents(&self) {
         let handler = OlderRecordsHandler(Arc::downgrade(&self.shared));
@@ -64,7 +101,8 @@ impl ConsumerGroups {
         let parts = &self.shared.parts;
         let partition = led_partition(&parts.partitions, question.topic, question.partition)?;
         let topology = parts.metadata.topology();
-        let Some(group) = topology.consumer_group_by_id(question.group) else {
+        let group = topology.consumer_group_by_id(question.group);
+        let Some(group) = group.filter(|group| !self.is_moving(group.id, &partition)) else {
             return Ok(None);
         };
 

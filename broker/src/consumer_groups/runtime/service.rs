@@ -71,6 +71,8 @@ pub(crate) struct GroupsInner {
     pub(super) last_uses: Mutex<BTreeMap<ConsumerGroupId, u64>>,
     /// For each position that has removed records: the log start up to which they are counted.
     pub(super) counted_below: Mutex<BTreeMap<(GroupId, ConsumerGroupId), Offset>>,
+    /// For each position in a grown topic that is about to be moved: until when that is expected.
+    pub(super) moving: Mutex<BTreeMap<(GroupId, ConsumerGroupId), Duration>>,
     checks_wake_ups: AtomicBool,
 }
 
@@ -124,6 +126,7 @@ impl ConsumerGroups {
                 times: SharedTimes::default(),
                 last_uses: Mutex::default(),
                 counted_below: Mutex::default(),
+                moving: Mutex::default(),
                 checks_wake_ups: AtomicBool::new(false),
             }),
         }

@@ -117,21 +117,32 @@ fn questions(
     let plain = plain.map_err(malformed)?;
     let all = records(&plain, draft.record_count(), draft.base_timestamp_us());
 
-    let mut questions = Questions::new();
-    for ((record, id), index) in all.zip(draft.message_ids()).zip(0..) {
-        let id_bytes = id.get().to_be_bytes();
-        let routed_by = record.map_err(malformed)?.key.unwrap_or(&id_bytes);
-        let partition_in = |count| PartitionId::new(partition_of_key(routed_by, count));
-        if partition_in(partitions) != own {
-            continue;
-        }
+    let keys = all.map(|record| record.map(|record| record.key));
+    let keys = keys.collect::<Result<Vec<_>, _>>().map_err(malformed)?;
+    // In an atomic batch, the records without a key follow the first key, or else the first id.
+    let first_id = draft.message_ids().next().map(|id| id.get().to_be_bytes());
+    let first_key = keys.iter().flatten().next().copied();
+    let followed = first_key.or(first_id.as_ref().map(|id| &id[..]));
 
-        for growth in growths {
-            let parent = partition_in(growth.before());
-            let boundary = growth.boundary(parent);
-            if parent != own && boundary > Offset::ZERO {
-                let ids = questions.entry((parent, boundary)).or_default();
-                ids.insert(id, index);
+    let mut questions = Questions::new();
+    for ((key, id), index) in keys.iter().zip(draft.message_ids()).zip(0..) {
+        let id_bytes = id.get().to_be_bytes();
+        let routes = [
+            Some(key.unwrap_or(&id_bytes)),
+            followed.filter(|_| key.is_none()),
+        ];
+        let partition_in = |route, count| PartitionId::new(partition_of_key(route, count));
+        for route in routes.into_iter().flatten() {
+            if partition_in(route, partitions) != own {
+                continue;
+            }
+            for growth in growths {
+                let parent = partition_in(route, growth.before());
+                let boundary = growth.boundary(parent);
+                if parent != own && boundary > Offset::ZERO {
+                    let ids = questions.entry((parent, boundary)).or_default();
+                    ids.insert(id, index);
+                }
             }
         }
     }
