@@ -58,7 +58,9 @@ impl Producer {
     }
 
     /// Like [`Self::send_atomic`]. If `is_repeated_whole`, its ids occur in no other batch, so the
-    /// first one may choose the partition. For the gateway. Cancel-safe.
+    /// first one may choose the partition. For the gateway.
+    ///
+    /// If this future is dropped before it is ready, no message is sent.
     ///
     /// # Errors
     /// As for `send_atomic`.
