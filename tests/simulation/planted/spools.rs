@@ -7,11 +7,8 @@ pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "spool-skips-one-more",
         file: "sdk/src/spool/router.rs",
-        right: "if is_stored || self",
-        wrong: "if PLANTED && position.is_some_and(|position| number == position.next.get()) {
-            return Ok(());
-        }
-        if is_stored || self",
+        right: "number < position.next.get())",
+        wrong: "number < position.next.get() + u64::from(PLANTED))",
     },
     // A spool accepts a message before it is flushed.
     Planted {

@@ -122,7 +122,7 @@ fn questions(
     // In an atomic batch, the records without a key follow the first key, or else the first id.
     let first_id = draft.message_ids().next().map(|id| id.get().to_be_bytes());
     let first_key = keys.iter().flatten().next().copied();
-    let followed = first_key.or(first_id.as_ref().map(|id| &id[..]));
+    let followed = first_key.or_else(|| first_id.as_ref().map(|id| &id[..]));
 
     let mut questions = Questions::new();
     for ((key, id), index) in keys.iter().zip(draft.message_ids()).zip(0..) {
