@@ -486,7 +486,7 @@ fn interrupted_apply_can_be_repeated() {
 }
 
 #[quorate_tests::test]
-fn added_partitions_warn_of_repeated_ids() {
+fn added_partitions_say_that_a_backlog_comes_first() {
     let home = Home::new();
     let _dev = cluster(&home, "1");
     run(&home, "topic create t.0", 0);
@@ -495,7 +495,7 @@ fn added_partitions_warn_of_repeated_ids() {
         run(&home, "topic set t.0 --partitions 3", 0),
     ] {
         let printed = ran.stdout + &ran.stderr;
-        assert!(printed.contains("can be stored twice"), "{printed}");
+        assert!(printed.contains("works off its backlog"), "{printed}");
     }
 }
 
