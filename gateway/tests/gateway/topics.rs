@@ -147,8 +147,8 @@ async fn patch_changes_only_the_named_settings() {
     assert_eq!(changed.status, 200, "{changed:?}");
     let changed = changed.json();
     assert_eq!(changed["changed"], true);
-    assert_eq!(changed["effects"].as_array().unwrap().len(), 2);
-    assert!(changed["effects"][1].to_string().contains("stored twice"));
+    assert_eq!(changed["effects"].as_array().unwrap().len(), 1);
+    assert!(changed["effects"][0].to_string().contains("its backlog"));
     let described = admin.get(path).await.json();
     assert_eq!(described["partitions"], 2);
     assert_eq!(described["retention_bytes"], 1 << 30);

@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 38] = [
+const MESSAGES: [&str; 39] = [
     "hello",
     "control",
     "tagged_reply",
@@ -35,6 +35,7 @@ const MESSAGES: [&str; 38] = [
     "deliveries",
     "admin",
     "copy",
+    "boundaries",
     "group_owner",
     "cluster",
     "zones",
