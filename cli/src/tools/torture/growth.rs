@@ -73,13 +73,10 @@ impl GrowingTopic {
         let total = published.map_err(|error| violation(&self.name, &error.to_string()))??;
 
         let (client, name) = (&self.client, self.name.as_str());
-        let reading = async {
-            read(client, name, total).await?;
-            handle(client, name, "partition", total).await?;
-            handle(client, name, "key", total).await
-        };
-        let read = timeout(FAULT_TIMEOUT, Box::pin(reading)).await;
-        read.map_err(|_| violation(name, "a reader has not got all messages"))??;
+        Box::pin(read(client, name, total)).await?;
+        for order in ["partition", "key"] {
+            Box::pin(handle(client, name, order, total)).await?;
+        }
         delete(client, name).await
     }
 }
@@ -122,11 +119,26 @@ fn verdict(checker: &KeyOrderChecker, topic: &str) -> Result<(), Failure> {
         .map_or(Ok(()), |what| Err(violation(topic, what)))
 }
 
+/// The limit is for each message, because the jobs of a few keys take a commit each.
+async fn in_time<T>(
+    next: impl Future<Output = T>,
+    checker: &KeyOrderChecker,
+    topic: &str,
+) -> Result<T, Failure> {
+    timeout(FAULT_TIMEOUT, next).await.map_err(|_| {
+        let done = checker.done();
+        violation(
+            topic,
+            &format!("a reader has stopped after {done} messages"),
+        )
+    })
+}
+
 async fn read(client: &Client, topic: &str, total: u64) -> Result<(), Failure> {
     let subscribe = client.subscribe(topic).from(Start::Earliest);
     let mut subscription = retry(subscribe.until(End::Tail)).await?;
     let mut checker = KeyOrderChecker::default();
-    while let Some(record) = subscription.next().await {
+    while let Some(record) = in_time(subscription.next(), &checker, topic).await? {
         let record = record?;
         let (key, number) = numbered(&record)?;
         checker.read(key, number);
@@ -147,7 +159,7 @@ async fn handle(client: &Client, topic: &str, order: &str, total: u64) -> Result
     let mut group = retry(joining.set("group.order", order)).await?;
     let mut checker = KeyOrderChecker::default();
     while checker.done() < total {
-        match group.next().await {
+        match in_time(group.next(), &checker, topic).await? {
             Some(Ok(job)) => {
                 let (key, number) = numbered(&job)?;
                 checker.begun(key, number);
