@@ -17,6 +17,8 @@ use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, delete, is_temporar
 const KEYS: u64 = 16;
 /// Multiples of the count before, and others.
 const COUNTS: [u32; 4] = [2, 3, 6, 7];
+/// Taken singly, each job of a key would wait for the commit of the one before.
+const BATCH: usize = 1_000;
 /// The pause after a message of each key.
 const TURN_PAUSE: Duration = Duration::from_millis(100);
 /// How long the next fault waits for the change. It often meets one that is incomplete.
@@ -119,7 +121,7 @@ fn verdict(checker: &KeyOrderChecker, topic: &str) -> Result<(), Failure> {
         .map_or(Ok(()), |what| Err(violation(topic, what)))
 }
 
-/// The limit is for each message, because the jobs of a few keys take a commit each.
+/// The limit is for each call, because the other clients keep the disks busy.
 async fn in_time<T>(
     next: impl Future<Output = T>,
     checker: &KeyOrderChecker,
@@ -159,16 +161,16 @@ async fn handle(client: &Client, topic: &str, order: &str, total: u64) -> Result
     let mut group = retry(joining.set("group.order", order)).await?;
     let mut checker = KeyOrderChecker::default();
     while checker.done() < total {
-        match in_time(group.next(), &checker, topic).await? {
-            Some(Ok(job)) => {
-                let (key, number) = numbered(&job)?;
-                checker.begun(key, number);
-                checker.finished(key, number);
-                job.ack();
-            }
-            Some(Err(error)) if is_temporary(&error) => {}
-            Some(Err(error)) => return Err(error.into()),
-            None => return Err(violation(topic, "a member has ended")),
+        let jobs = match in_time(group.next_batch(BATCH), &checker, topic).await? {
+            Ok(jobs) if jobs.is_empty() => return Err(violation(topic, "a member has ended")),
+            Err(error) if is_temporary(&error) => continue,
+            jobs => jobs?,
+        };
+        for job in jobs {
+            let (key, number) = numbered(&job)?;
+            checker.begun(key, number);
+            checker.finished(key, number);
+            job.ack();
         }
         verdict(&checker, topic)?;
     }
