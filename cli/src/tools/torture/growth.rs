@@ -14,12 +14,13 @@ use tokio::time::{sleep, timeout};
 use crate::failure::{Exit, Failure};
 use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, delete, is_temporary, retry};
 
-const KEYS: u64 = 16;
+/// Many, because in key order each job of a key waits for the commit of the one before.
+const KEYS: u64 = 256;
 /// Multiples of the count before, and others.
 const COUNTS: [u32; 4] = [2, 3, 6, 7];
-/// Taken singly, each job of a key would wait for the commit of the one before.
 const BATCH: usize = 1_000;
-/// The pause after a message of each key.
+/// The messages that are sent at once, and the pause after them.
+const TURN: u64 = 16;
 const TURN_PAUSE: Duration = Duration::from_millis(100);
 /// How long the next fault waits for the change. It often meets one that is incomplete.
 const REQUEST_TIME_MAX: Duration = Duration::from_millis(100);
@@ -98,10 +99,10 @@ async fn publish(client: Client, topic: String, stop: watch::Receiver<()>) -> Re
     let producer = retry(client.producer(&topic).delivery_timeout(FAULT_TIMEOUT * 5)).await?;
     let mut next = 0;
     while stop.has_changed().is_ok() {
-        for number in (next..next + KEYS).chain([next / 2]) {
+        for number in (next..next + TURN).chain([next / 2]) {
             producer.send(message(number)).await?.detach();
         }
-        next += KEYS;
+        next += TURN;
         sleep(TURN_PAUSE).await;
     }
     producer.close().await?;
