@@ -87,6 +87,7 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
         return Err(Fault::violation("the stream ended before PeerHello"));
     };
     let hello = PeerHello::decode_frame(&frame.header, &frame.body)?;
+    wait_for_member(hub, hello.broker).await;
     if let Err(rejection) = greeting::check(&hub.config, &hub.feature_levels(), &hello) {
         return reject(&mut sender, rejection).await;
     }
@@ -120,6 +121,19 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
         sender,
         receiver,
     })
+}
+
+/// A broker that starts knows only its seeds until it has opened its metadata. A member that dials
+/// in that moment waits, because both sides would log a refusal as a fault.
+async fn wait_for_member(hub: &Hub, broker: BrokerId) {
+    if hub.members_current.load(Ordering::Relaxed) {
+        return;
+    }
+
+    let mut states = hub.states.subscribe();
+    let is_listed = states.wait_for(|states| states.contains_key(&broker));
+    // Enough time remains for `identify` to refuse a broker that is still unknown.
+    drop(tokio::time::timeout(hub.config.timings.greeting / 5, is_listed).await);
 }
 
 /// Tells the peer why it is refused, and fails with that reason.

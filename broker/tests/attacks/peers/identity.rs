@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_broker::peers::Timings;
 use quorate_protocol::{ErrorCode, HelloReject, Message, PeerHello, PeerHelloAck, StorageId, Text};
 use quorate_storage::SimulatedStorage;
+use quorate_tests::PATIENCE;
 
 use crate::authority::{Authority, Identity};
 use crate::peers::world::{Cluster, Setup, ack, broker_identity, hello, starts};
@@ -162,6 +163,44 @@ async fn broker_outside_the_cluster_is_refused_and_reports_it() {
         text.contains("the certificate belongs to cluster \"prod\""),
         "{text}"
     );
+}
+
+#[quorate_tests::test]
+async fn starting_broker_greets_a_member_once_it_has_read_the_members() {
+    let cluster = Cluster::of(3);
+    let setup = Setup {
+        members: Some(cluster.members(&[1, 3])),
+        timings: Timings {
+            greeting: 10 * PATIENCE,
+            ..Timings::default()
+        },
+        ..Setup::of(1)
+    };
+    let node = cluster.start_as(1, setup);
+    node.peers.set_members_current(false);
+
+    let mut early = cluster.raw(2, 1).await;
+    early.greet(&hello(2, 1)).await;
+    // After a whole later exchange, the broker has read the first greeting.
+    cluster.raw_greeted(3, 1).await;
+    node.peers.set_members(cluster.members(&[1, 2, 3]));
+
+    early.receive::<PeerHelloAck>().await;
+}
+
+#[quorate_tests::test]
+async fn broker_without_current_members_does_not_deny_a_membership() {
+    let cluster = Cluster::of(2);
+    let setup = Setup {
+        members: Some(cluster.members(&[1])),
+        ..Setup::of(1)
+    };
+    let node = cluster.start_as(1, setup);
+    node.peers.set_members_current(false);
+
+    let (code, text) = reject(&cluster, &hello(2, 1)).await;
+
+    assert_eq!(code, ErrorCode::STALE_TOPOLOGY, "{text}");
 }
 
 #[quorate_tests::test]
