@@ -3,6 +3,7 @@
 import math
 import re
 from decimal import ROUND_CEILING, ROUND_FLOOR, ROUND_HALF_EVEN, Context, Decimal
+from operator import itemgetter
 from pathlib import Path
 
 from rows import (
@@ -18,7 +19,6 @@ from rows import (
     Result,
     Row,
     Table,
-    setup_of,
 )
 
 ROOT = Path(__file__).parent.parent
@@ -216,21 +216,38 @@ def fastest_mode(row: Row, others: dict[str, Other], product: str) -> str:
     return f"{shown} ({mode(name)})"
 
 
-def headline(row: Row, result: Result, products: list[str]) -> str:
+def worst(results: Results) -> list[tuple[Table, Row]]:
+    """The row in which Quorate is furthest behind another broker, if it is behind in any."""
+    speeds = [
+        (advantage(row, other)[0], table, row)
+        for table in TABLES
+        for row, result in measured(table, results)
+        for other in current_rivals(result).values()
+        if other["ratio"]
+    ]
+    lowest = sorted(speeds, key=itemgetter(0))[:1]
+    return [(table, row) for speed, table, row in lowest if speed < 1]
+
+
+def headline(title: str, row: Row, result: Result, products: list[str]) -> str:
     """A line of the README's table."""
     others = current_rivals(result)
     own = bold_if(winner(row, others) == "quorate", show(result["value"][0], row.metric))
     cells = [own, *(fastest_mode(row, others, product) for product in products)]
-    return f"| {HEADLINES[row.name]} ({row.metric.unit}) | {' | '.join(cells)} |"
+    return f"| {title} ({row.metric.unit}) | {' | '.join(cells)} |"
 
 
 def headlines(results: Results) -> str:
     """The table of the README."""
     compared = measured(BROKERS, results) + measured(LONG_LINKS, results)
-    rows = [(row, result) for row, result in compared if row.name in HEADLINES]
+    rows = {row: HEADLINES[row.name] for row, _ in compared if row.name in HEADLINES}
+    for table, row in worst(results):
+        title = rows.get(row) or f"{row.title}{table.condition}"
+        rows[row] = f"Quorate's worst result. {title}"
+
     versions: dict[str, set[str]] = {}
-    for _, result in rows:
-        for name, other in current_rivals(result).items():
+    for row in rows:
+        for name, other in current_rivals(results[row.name]).items():
             versions.setdefault(RIVALS[name].product, set()).add(version_of(other))
 
     titles = [
@@ -240,7 +257,7 @@ def headlines(results: Results) -> str:
     text = [
         f"| {' | '.join(['workload', 'Quorate, with fsync', *titles])} |",
         "|---|" + "---|" * (1 + len(titles)),
-        *(headline(row, result, list(versions)) for row, result in rows),
+        *(headline(title, row, results[row.name], list(versions)) for row, title in rows.items()),
     ]
     # Without the empty lines, the comments around the table would become part of it.
     return "\n" + "\n".join(text) + "\n\n"
@@ -256,9 +273,7 @@ def replace(path: Path, part: str, text: str) -> None:
 
 
 def write(results: Results) -> None:
-    for part in {setup_of(row.name) for table in TABLES for row in table.rows}:
-        covered = {name: result for name, result in results.items() if setup_of(name) == part}
-        replace(PAGE, part, setup(covered) if covered else "")
+    replace(PAGE, "setup", setup(results))
     for table in TABLES:
         replace(PAGE, table.name, table_text(table, results))
     PLOT.write_text(plot(results))

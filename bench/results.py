@@ -13,8 +13,7 @@ QUORATE, so that no client of any broker has the advantage of a trained build.
 A ROW is the name of a row or a table in bench/rows.py. The default is all rows. Each result is
 saved in bench/results.json as soon as it is measured. A run of all rows keeps no earlier result.
 If rows are named, the others keep theirs only if they are from the same programs and the same
-machine, or if the page states their setup separately. With `--minutes`, the rows that have not
-finished within that time are left out.
+machine. With `--minutes`, the rows that have not finished within that time are left out.
 
 A row has five pairs of runs, or as many as `--pairs` says, after one that is discarded. With
 `--trial` it has one, any profile is accepted, and nothing is saved.
@@ -51,7 +50,6 @@ from rows import (
     Result,
     Row,
     Table,
-    setup_of,
 )
 from runner import CommandError, Json, Runner, temporary_runner
 
@@ -341,11 +339,7 @@ def main() -> None:
                 print(f"{row.name} FAILED after {seconds:.0f} s: {error}", flush=True)
                 continue
 
-            results = {
-                name: one
-                for name, one in results.items()
-                if setup_of(name) != setup_of(row.name) or have_same_origin(one, result)
-            }
+            results = {name: one for name, one in results.items() if have_same_origin(one, result)}
             results[row.name] = result
             if not arguments.trial:
                 save(results)

@@ -82,16 +82,15 @@ class Row:
 @dataclass(frozen=True)
 class Table:
     """Rows, and the options that they have unless their arguments say otherwise. `mtu` holds for
-    all brokers and clients. With `veth` the clients are in a network namespace of their own. A
-    table that `has_own_setup` states its build and its machine, and is no part of the plot or the
-    README, so it can be measured alone."""
+    all brokers and clients. With `veth` the clients are in a network namespace of their own. The
+    `condition` follows the title of a row where that stands outside its table."""
 
     name: str
     usual: str
     rows: list[Row]
     mtu: int = ETHERNET
     veth: bool = False
-    has_own_setup: bool = False
+    condition: str = ""
 
     def command(self, arguments: str) -> str:
         words = self.usual.split()
@@ -180,7 +179,7 @@ FLEET = Table(
         for name, (phase, arguments) in FLEET_PHASES.items()
         for suffix, (title, metric) in FLEET_METRICS.items()
     ],
-    has_own_setup=True,
+    condition=", with 200 publishers",
 )
 JUMBO_FRAMES = Table(
     "jumbo-frames",
@@ -191,6 +190,7 @@ JUMBO_FRAMES = Table(
     ],
     mtu=JUMBO,
     veth=True,
+    condition=", with jumbo frames",
 )
 LOSSY, MOVING = LongLink(rtt_ms=40, loss_percent=1), LongLink(rtt_ms=40, move_s=4)
 LONG_LINKS = Table(
@@ -209,6 +209,7 @@ LONG_LINKS = Table(
             may_time_out=True,
         ),
     ],
+    condition=", over 40 ms",
 )
 JSON = Table(
     "json",
@@ -217,6 +218,7 @@ JSON = Table(
         Row("json-publish", "Publish 1 KiB", PUBLISH_1K, RATE, STREAM, uncompressed=True),
         Row("json-backlog", "Read 1 KiB", BACKLOG_1K, RATE, STREAM),
     ],
+    condition=" of JSON",
 )
 
 KEYS, PARTITIONS = "pub --keys 10000", "--partitions 48"
@@ -240,9 +242,3 @@ SHAPES = Table(
     ],
 )
 TABLES = [BROKERS, FLEET, JUMBO_FRAMES, LONG_LINKS, JSON, SHAPES]
-
-
-def setup_of(row_name: str) -> str:
-    """The part of the page that states the build and the machine of a row."""
-    [table] = [table for table in TABLES if any(row.name == row_name for row in table.rows)]
-    return f"setup of {table.name}" if table.has_own_setup else "setup"
