@@ -325,6 +325,7 @@ fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
     use std::net::{SocketAddr, UdpSocket};
     use std::thread;
 
@@ -358,7 +359,16 @@ mod tests {
         socket.set_read_timeout(Some(timeout)).unwrap();
         let to: SocketAddr = format!("{}:7", Network::address(host)).parse().unwrap();
         socket.send_to(b"ping", to).unwrap();
-        socket.recv_from(&mut [0; 8]).is_ok()
+        loop {
+            match socket.recv_from(&mut [0; 8]).map_err(|error| error.kind()) {
+                Ok(_) => return true,
+                Err(ErrorKind::WouldBlock) => return false,
+                // A read with a timeout is not restarted after a signal, and other tests' programs
+                // send one when they end.
+                Err(ErrorKind::Interrupted) => {}
+                Err(other) => panic!("the answer of host {host}: {other}"),
+            }
+        }
     }
 
     #[test]
