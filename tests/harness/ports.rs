@@ -1,11 +1,10 @@
 //! Ports for programs that bind them later, or bind them again after a restart.
 
-use std::io::Read;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::ops::Range;
+use std::fmt;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::{fmt, io};
+
+use crate::platform::{are_unbound, try_lock};
 
 /// The kernel chooses ports from 32,768 and `quorate dev` from 12,000, so only a test can take
 /// these.
@@ -40,8 +39,10 @@ impl ReservedPorts {
     }
 
     fn at(first: u16) -> Option<Self> {
-        let lock = crate::platform::try_lock(&format!("quorate-test-ports-{first}"))?;
-        are_free(first..first + BLOCK_PORTS).then_some(Self { first, _lock: lock })
+        let lock = try_lock(&format!("quorate-test-ports-{first}"))?;
+        // A service of the machine may have one of these ports, or a process of a finished test
+        // that is still exiting.
+        are_unbound(first..first + BLOCK_PORTS).then_some(Self { first, _lock: lock })
     }
 
     /// The first port.
@@ -49,23 +50,6 @@ impl ReservedPorts {
     pub const fn first(&self) -> u16 {
         self.first
     }
-}
-
-/// A service of the machine may have one of these ports, or a process of a finished test that is
-/// still exiting.
-fn are_free(mut ports: Range<u16>) -> bool {
-    let (mut reader, writer) = io::pipe().unwrap();
-
-    let all_free = ports.all(|port| {
-        let address = (Ipv4Addr::LOCALHOST, port);
-        UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
-    });
-
-    // A process that another thread has started meanwhile keeps these sockets bound until its
-    // `exec`. It keeps the pipe open for as long.
-    drop(writer);
-    reader.read_to_end(&mut Vec::new()).unwrap();
-    all_free
 }
 
 impl fmt::Display for ReservedPorts {
@@ -76,6 +60,7 @@ impl fmt::Display for ReservedPorts {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, TcpListener, UdpSocket};
     use std::process::Command;
 
     use super::*;
@@ -85,6 +70,17 @@ mod tests {
         let ports = ReservedPorts::take();
         assert!(ReservedPorts::at(ports.first()).is_none());
         UdpSocket::bind((Ipv4Addr::LOCALHOST, ports.first())).unwrap();
+    }
+
+    #[test]
+    fn block_with_a_bound_port_is_not_free() {
+        let ports = [(); 2].map(|()| ReservedPorts::take());
+        let blocks = ports
+            .each_ref()
+            .map(|one| one.first..one.first + BLOCK_PORTS);
+        let _udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, blocks[0].start + 1)).unwrap();
+        let _tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, blocks[1].end - 1)).unwrap();
+        assert_eq!(blocks.map(are_unbound), [false, false]);
     }
 
     #[test]
