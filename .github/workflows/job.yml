@@ -33,6 +33,8 @@ jobs:
       - run: |
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - if: inputs.part == 'platforms'
+        run: rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ inputs.job }}-${{ inputs.part }}

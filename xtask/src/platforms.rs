@@ -18,6 +18,8 @@ const TARGETS: [(&str, &str); 2] = [
     ),
     ("x86_64-pc-windows-msvc", "-p quorate --lib --tests"),
 ];
+/// The exit status of `.ci/cross` after it has printed `NOT RUN`.
+const TARGET_IS_MISSING: i32 = 69;
 
 pub(crate) fn check() -> Result {
     let lock = fs::read_to_string(task::root().join("Cargo.lock"))?;
@@ -40,7 +42,12 @@ pub(crate) fn check() -> Result {
             has_warnings |= counts_warnings(&line);
             println!("{line}");
         }
-        task::check(&task::describe(&command), cargo.wait())?;
+
+        let status = cargo.wait()?;
+        if status.code() == Some(TARGET_IS_MISSING) && !task::is_ci() {
+            continue;
+        }
+        task::check(&task::describe(&command), Ok(status))?;
         if has_warnings {
             return Err(format!("the code has warnings for {target}").into());
         }

@@ -99,10 +99,15 @@ pub(crate) fn run_if_installed(command: &mut Command) -> Result {
     not_run(tool.as_ref())
 }
 
+/// Whether `CI` is set, so that no check may be left out.
+pub(crate) fn is_ci() -> bool {
+    env::var_os("CI").is_some_and(|value| !value.is_empty())
+}
+
 /// Reports a check that is left out for lack of this tool.
 pub(crate) fn not_run(tool: &Path) -> Result {
     let missing = format!("{} is missing; .ci/tools installs it", tool.display());
-    if env::var_os("CI").is_some_and(|value| !value.is_empty()) {
+    if is_ci() {
         return Err(missing.into());
     }
     println!("NOT RUN: {missing}");
