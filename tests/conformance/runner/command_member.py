@@ -1,5 +1,6 @@
 """Members that are a process of `quorate work` or `quorate sub --group`."""
 
+import itertools
 import json
 import select
 import socket
@@ -53,7 +54,7 @@ class CommandMember(Member):
         self._process.kill()
 
 
-def _flags(settings: dict[str, str]) -> list[str]:
+def group_flags(settings: dict[str, str]) -> list[str]:
     return [f"--set=group.{name}={value}" for name, value in settings.items()]
 
 
@@ -62,7 +63,7 @@ class SubMember(CommandMember):
 
     def __init__(self, quorate: Path, joining: Joining) -> None:
         command = [quorate, "sub", *joining.topics, "--json", "--group", joining.group]
-        super().__init__([*command, *_flags(joining.settings)], joining)
+        super().__init__([*command, *group_flags(joining.settings)], joining)
 
     def take(self, seconds: float) -> Delivery | None:
         line = self._process.line(seconds)
@@ -74,41 +75,74 @@ class SubMember(CommandMember):
         return True
 
 
-class WorkMember(CommandMember):
+class Handlers:
     """Each command that `work` starts connects to this object, and waits for its exit status."""
 
-    def __init__(self, quorate: Path, joining: Joining) -> None:
+    def __init__(self) -> None:
         self._listener = socket.create_server(("127.0.0.1", 0))
-        self._handlers: dict[str, socket.socket] = {}
+        self._connections: dict[str, socket.socket] = {}
+        self._receipts = map(str, itertools.count())
+        # The last arguments of `work`.
+        self.command = [str(HANDLER), str(self._listener.getsockname()[1])]
+
+    def accept(self, seconds: float) -> Delivery | None:
+        """The record of the next command; None if none starts in time, or if it was killed."""
+        if not select.select([self._listener], [], [], seconds)[0]:
+            return None
+        handler, _ = self._listener.accept()
+        handler.settimeout(DEADLINE_S)
+        with handler.makefile() as lines:
+            line = lines.readline()
+        if not line.endswith("\n"):
+            handler.close()
+            return None
+
+        receipt = next(self._receipts)
+        self._connections[receipt] = handler
+        topic, partition, offset, attempt, key, value, text, result_id = line[:-1].split("\t")
+        headers = json.loads(text or "{}")
+        place = (topic, int(partition), int(offset))
+        return Delivery(receipt, *place, int(attempt), key, value, headers, result_id)
+
+    def finish(self, receipt: str, answer: str) -> None:
+        """Lets a command exit with the status of this answer."""
+        with self._connections.pop(receipt) as handler:
+            handler.sendall(b"%d\n" % EXIT_STATUS[answer])
+            # The command has ended when its side is closed.
+            handler.recv(1)
+
+    def any_running(self) -> bool:
+        """Whether one of the accepted commands still waits for its exit status."""
+        connections = list(self._connections.values())
+        ended = select.select(connections, [], [], 0)[0]
+        return len(ended) < len(connections)
+
+    def close(self) -> None:
+        # Commands end with their connections.
+        for connection in (self._listener, *self._connections.values()):
+            connection.close()
+
+
+class WorkMember(CommandMember):
+    def __init__(self, quorate: Path, joining: Joining) -> None:
+        self._handlers = Handlers()
         settings = dict(joining.settings)
         command = [quorate, "work", *joining.topics, "--group", joining.group]
         command += ["--order", settings.pop("order")]
         command += ["--parallel", settings.pop("in_flight_max", str(joining.holds))]
-        command += [*_flags(settings), "--", HANDLER, str(self._listener.getsockname()[1])]
+        command += [*group_flags(settings), "--", *self._handlers.command]
         super().__init__(command, joining)
 
     def take(self, seconds: float) -> Delivery | None:
         deadline = time.monotonic() + seconds
-        while not select.select([self._listener], [], [], POLL_S)[0]:
+        while (delivery := self._handlers.accept(POLL_S)) is None:
             self._process.check_running()
             if time.monotonic() > deadline:
                 return None
-        handler, _ = self._listener.accept()
-        handler.settimeout(DEADLINE_S)
-        id = str(handler.fileno())
-        self._handlers[id] = handler
-        with handler.makefile() as lines:
-            fields = lines.readline().rstrip("\n").split("\t")
-        topic, partition, offset, attempt, key, value, text, result_id = fields
-        headers = json.loads(text or "{}")
-        place = (topic, int(partition), int(offset))
-        return Delivery(id, *place, int(attempt), key, value, headers, result_id)
+        return delivery
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
-        with self._handlers.pop(delivery.receipt) as handler:
-            handler.sendall(b"%d\n" % EXIT_STATUS[answer.name])
-            # The command has ended when its side is closed.
-            handler.recv(1)
+        self._handlers.finish(delivery.receipt, answer.name)
         return True
 
     def stop(self) -> None:
@@ -121,6 +155,4 @@ class WorkMember(CommandMember):
 
     def kill(self) -> None:
         super().kill()
-        # Commands end with their connections.
-        for connection in (self._listener, *self._handlers.values()):
-            connection.close()
+        self._handlers.close()

@@ -11,7 +11,7 @@ from uuid import UUID
 from runner.cluster import Gateway, Refused
 from runner.member import Answer, Delivery, Joining, Member
 from runner.process import DEADLINE_S, Ended, Failure
-from runner.websocket import WebSocket
+from runner.websocket import WebSocket, connect
 
 # The error for an answer that comes too late.
 STALE_GENERATION = "QRT-0706"
@@ -29,12 +29,13 @@ def _create_group(joining: Joining, settings: dict[str, str]) -> None:
             raise Ended(str(refused)) from None
 
 
-def _settlement(delivery: Delivery, answer: Answer) -> dict[str, list[object]]:
+def settlement(receipt: str, answer: Answer) -> dict[str, list[object]]:
+    """The fields of a `settle` with this answer."""
     # The gateway confirms an acknowledgement when it is stored.
     name = "ack" if answer.name == "ack_wait" else answer.name
     if name in ("ack", "extend"):
-        return {name: [delivery.receipt]}
-    entry: dict[str, object] = {"receipt": delivery.receipt}
+        return {name: [receipt]}
+    entry: dict[str, object] = {"receipt": receipt}
     if answer.delay_ms is not None:
         entry["delay_ms"] = answer.delay_ms
     if answer.reason:
@@ -71,7 +72,7 @@ class TakeMember(Member):
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         path = f"groups/{self._joining.group}/settle"
-        return not self._settling.call("POST", path, _settlement(delivery, answer))["lost"]
+        return not self._settling.call("POST", path, settlement(delivery.receipt, answer))["lost"]
 
     def publish_atomic(self, topic: str, letters: str, expect_end: int | None, ids: bool) -> str:
         records: list[dict[str, object]] = [{"value": letter} for letter in letters]
@@ -101,7 +102,10 @@ class TakeMember(Member):
 class SocketMember(Member):
     def __init__(self, joining: Joining) -> None:
         self._joining = joining
-        self._socket = WebSocket(joining.cluster, joining.broker)
+        cluster = joining.cluster
+        address = cluster.brokers[joining.broker]["gateway"]
+        headers = {"Host": address, "Authorization": cluster.authorization}
+        self._socket = WebSocket(connect(address, cluster.tls, DEADLINE_S), headers)
         self._ids = itertools.count()
         # Messages that came while a request waited for its reply.
         self._events: deque[Any] = deque()
@@ -148,7 +152,7 @@ class SocketMember(Member):
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         try:
-            self._request("settle", **_settlement(delivery, answer))
+            self._request("settle", **settlement(delivery.receipt, answer))
         except Ended as refusal:
             if STALE_GENERATION not in str(refusal):
                 raise

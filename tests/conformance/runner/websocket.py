@@ -2,30 +2,50 @@
 
 import base64
 import os
+import re
 import socket
+import ssl
 import time
+from collections.abc import Mapping
 
-from runner.cluster import Cluster
 from runner.process import DEADLINE_S, Failure
 
 FINAL, MASKED = 0x80, 0x80
-TEXT, PING, PONG = 0x1, 0x9, 0xA
+TEXT, CLOSE, PING, PONG = 0x1, 0x8, 0x9, 0xA
 # Length values that announce an extended length field, with the size of that field.
 LONG_LENGTHS = {126: 2, 127: 8}
 
 
+class Closed(Failure, ConnectionError):
+    """The gateway has ended the connection."""
+
+
+class NotUpgraded(Failure):
+    """The gateway has answered the request for a WebSocket with an error."""
+
+    def __init__(self, head: bytes, body: bytes) -> None:
+        super().__init__(f"the gateway refuses a WebSocket: {head.decode()}")
+        self.body = body
+
+
+def connect(address: str, tls: ssl.SSLContext, seconds: float) -> ssl.SSLSocket:
+    """Opens a TLS connection to `HOST:PORT` within this time. Its later calls may take longer."""
+    host, port = address.rsplit(":", 1)
+    plain = socket.create_connection((host, int(port)), seconds)
+    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection = tls.wrap_socket(plain, server_hostname=host)
+    connection.settimeout(DEADLINE_S)
+    return connection
+
+
 class WebSocket:
-    def __init__(self, cluster: Cluster, broker: int) -> None:
-        address = cluster.brokers[broker]["gateway"]
-        host, port = address.rsplit(":", 1)
-        plain = socket.create_connection((host, int(port)), DEADLINE_S)
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._socket = cluster.tls.wrap_socket(plain, server_hostname=host)
+    def __init__(self, connection: socket.socket, headers: Mapping[str, str]) -> None:
+        """Takes over a TLS connection to a gateway. `headers` has `Host`, and any credentials."""
+        self._socket = connection
         self._received = b""
         request = [
             "GET /v1/ws HTTP/1.1",
-            f"Host: {address}",
-            f"Authorization: {cluster.authorization}",
+            *(f"{name}: {value}" for name, value in headers.items()),
             "Connection: Upgrade",
             "Upgrade: websocket",
             "Sec-WebSocket-Version: 13",
@@ -36,12 +56,16 @@ class WebSocket:
             self._read()
         head, self._received = self._received.split(b"\r\n\r\n", 1)
         if not head.startswith(b"HTTP/1.1 101"):
-            raise Failure(f"the gateway refuses a WebSocket: {head.decode()}")
+            length = re.search(rb"(?i)content-length: (\d+)", head)
+            while length and len(self._received) < int(length[1]):
+                self._read()
+            self.close()
+            raise NotUpgraded(head, self._received)
 
     def _read(self) -> None:
         more = self._socket.recv(1 << 16)
         if not more:
-            raise Failure("the gateway has closed the WebSocket")
+            raise Closed("the gateway has closed the WebSocket")
         self._received += more
 
     def _frame(self) -> tuple[int, bytes] | None:
@@ -82,6 +106,9 @@ class WebSocket:
                     return payload.decode()
                 case (first, payload) if first == FINAL | PING:
                     self._send(PONG, payload)
+                case (first, payload) if first == FINAL | CLOSE:
+                    code = int.from_bytes(payload[:2], "big")
+                    raise Closed(f"the gateway has closed the WebSocket with code {code}")
                 case other:
                     raise Failure(f"unexpected frame {other}")
 
