@@ -4,23 +4,22 @@
 import { createInterface } from 'node:readline';
 import { setImmediate } from 'node:timers/promises';
 import { Client, PublishError, QuorateError, Reject, Retry, type RunningJob } from 'quorate';
+import { Inbox } from './inbox.js';
 
 const [group = '', topics = '', ...pairs] = process.argv.slice(2);
 const { in_flight_max, handle_timeout_ms, ...settings } = Object.fromEntries(pairs.map((pair) => pair.split('='))) as Record<string, string>;
 const CANCEL_WAIT_MS = 30_000;
 const stop = new AbortController();
-const untaken: string[] = [];
+const untaken = new Inbox<string>();
 const answers = new Map<string, (failure?: Error) => void>();
 const jobs = new Map<string, RunningJob>();
 const client = new Client();
-let onArrival: (() => void) | undefined;
 
 function handle(job: RunningJob): Promise<void> {
   const id = String(jobs.size);
   jobs.set(id, job);
   const headers = Object.entries(job.headers).map(([name, value]) => `${name}=${String(value)}`);
-  untaken.push(['record', id, job.topic, job.partition, job.offset, job.attempt, job.key, job.text(), ...headers].join('\t'));
-  onArrival?.();
+  untaken.add(['record', id, job.topic, job.partition, job.offset, job.attempt, job.key, job.text(), ...headers].join('\t'));
   return new Promise((resolve, reject) => {
     const answer = (failure?: Error): void => {
       answers.delete(id);
@@ -34,12 +33,8 @@ function handle(job: RunningJob): Promise<void> {
 }
 
 async function take(ms: number): Promise<string> {
-  if (untaken.length === 0) {
-    let timer: NodeJS.Timeout | undefined;
-    await new Promise<void>((resolve) => (timer = setTimeout((onArrival = resolve), ms)));
-    clearTimeout(timer);
-  }
-  return untaken.shift() ?? 'none';
+  await untaken.wait(ms);
+  return untaken.items.shift() ?? 'none';
 }
 
 async function publishAtomic(topic: string, [letters = '', end, ids]: string[]): Promise<string> {

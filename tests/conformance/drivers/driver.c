@@ -9,6 +9,8 @@
 
 #include <quorate.h>
 
+#include "fields.h"
+
 enum { RECORDS_MAX = 65536, TOPICS_MAX = 64, LINE_BYTES_MAX = 4096, ATOMIC_MAX = 8, FLUSHES = 4 };
 
 static quorate_consumer_t *member;
@@ -17,27 +19,10 @@ static quorate_batch_t *batches[RECORDS_MAX];
 static size_t indexes[RECORDS_MAX];
 static size_t taken;
 
-static void fail(const char *why) {
-  fprintf(stderr, "%s\n", why);
-  exit(1);
-}
-
 static void check(quorate_status_t status) {
   if (status != QUORATE_OK) {
     fail(quorate_last_error());
   }
-}
-
-static const char *field(char **rest) {
-  const char *found = strsep(rest, "\t");
-  if (found == NULL) {
-    fail("a field is missing");
-  }
-  return found;
-}
-
-static void print_bytes(char before, const void *bytes, size_t len) {
-  printf("%c%.*s", before, (int)len, len == 0 ? "" : (const char *)bytes);
 }
 
 static void join(quorate_client_t *client, int argc, char **argv) {

@@ -1,17 +1,13 @@
 """One spool, controlled through standard input; ../README.md has the commands."""
 
 import asyncio
-import inspect
 import json
 import sys
 from typing import Any
 
+from faces import result
+
 import quorate
-
-
-async def result(returned: Any) -> Any:
-    """The result of a call of either face of the package."""
-    return await returned if inspect.isawaitable(returned) else returned
 
 
 async def send(spool: Any, end: int, group: int, keys: int) -> None:
