@@ -1,0 +1,1 @@
+"""Searches the combinations of features; ../search.md describes it."""
