@@ -1,8 +1,7 @@
 """Plays the scenarios through each client against real brokers."""
 
 import argparse
-import os
-import shutil
+import random
 import signal
 import subprocess
 import sys
@@ -16,8 +15,15 @@ from functools import partial
 from pathlib import Path
 
 from runner import page
-from runner.cluster import Cluster
+from runner.cluster import Cluster, data_directory
 from runner.command_member import SubMember, WorkMember
+from runner.drivers import (
+    add_programs,
+    built,
+    compile_driver,
+    prepare_driver,
+    python_environment,
+)
 from runner.http_member import SocketMember, TakeMember
 from runner.library_member import LibraryMember, start_node_member
 from runner.member import Joining, Member
@@ -39,80 +45,26 @@ from runner.wrong_clock import CLOCKS, WrongClock
 Start = Callable[[Joining], Member]
 AnyScenario = Scenario | SpoolScenario | OutageScenario | ProgramScenario
 
-MEMORY = Path("/dev/shm")
-BUILD = "cargo build --workspace --lib --bin quorate --example conformance-driver"
+# They all call the `Group` of the Rust client, which plays each scenario in every order.
+ON_RUST = ("c", "asyncio", "blocking", "work", "sub")
 
 
 def parse_arguments(clients: list[Client]) -> argparse.Namespace:
-    debug = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
     parser = argparse.ArgumentParser(prog="tests/conformance/run", description=__doc__)
     add = parser.add_argument
     add("filters", nargs="*", metavar="TEXT", help="only scenarios whose FILE/NAME/ORDER has this")
     names = {*(each.name for each in clients), *CLIENTS, *LANGUAGES}
     add("--client", action="append", choices=sorted(names), help="only this one")
-    add("--broker", type=Path, default=debug / "quorate", help="the program `quorate`")
-    add("--library", type=Path, default=debug / "libquorate.so", help="for C and Python")
-    add("--rust-driver", type=Path, default=debug / "examples/conformance-driver")
+    add_programs(parser)
     add("--jobs", type=int, default=6, help="scenarios of each client at a time")
     add("--repeat", type=int, default=1, help="play each so often, to find rare failures")
     add("--clock", choices=CLOCKS, help="of the clients; by default the plays take turns")
+    add("--seed", type=int, default=0, help=f"chooses the one order of {', '.join(ON_RUST)}")
+    add("--all-orders", action="store_true", help="these play every order, as with TEXT")
     add("--full", action="store_true", help="spool/crashes at its full size, which takes minutes")
     add("--verbose", action="store_true", help="also print each scenario that passes")
     add("--check", action="store_true", help="only check the coverage and its page")
     return parser.parse_args()
-
-
-def built(path: Path) -> Path:
-    if not path.is_file():
-        sys.exit(f"{path} does not exist; run {BUILD}")
-    return path.resolve()
-
-
-def compile_driver(name: str, arguments: argparse.Namespace, directory: Path, *flags: str) -> Path:
-    # The name under which a program looks for the library.
-    library, driver = directory / "libquorate.so.0", directory / name.replace(".", "_")
-    if not library.exists():
-        library.symlink_to(built(arguments.library))
-
-    if name.endswith(".cpp"):
-        command = [os.environ.get("CXX", "c++"), "-std=c++17", "-pthread"]
-    else:
-        command = [os.environ.get("CC", "cc"), "-std=c11"]
-    command += ["-Wall", "-Wextra", "-Werror", *flags]
-    command += [f"-I{ROOT}/include", f"{SUITE}/drivers/{name}", str(library)]
-    subprocess.run([*command, "-o", driver], check=True)
-    return driver
-
-
-def python_environment(arguments: argparse.Namespace, directory: Path) -> dict[str, str]:
-    environment = {
-        "QUORATE_LIBRARY": str(built(arguments.library)),
-        "PYTHONPATH": str(ROOT / "python/src"),
-        # Compiled once for all programs, and not into the source tree.
-        "PYTHONPYCACHEPREFIX": str(directory / "bytecode"),
-        "PYTHONDONTWRITEBYTECODE": "",
-    }
-    subprocess.run([sys.executable, "-c", "import quorate"], env=environment, check=True)
-    return environment
-
-
-def prepare_driver(
-    kind: str, client: str, arguments: argparse.Namespace, directory: Path
-) -> tuple[list[object], dict[str, str]]:
-    """Builds a driver for spools, outages or programs. Returns its command and its variables."""
-    match client:
-        case "rust":
-            return [built(arguments.rust_driver), f"--{kind}"], {}
-        case "node":
-            subprocess.run([ROOT / "node/build.sh"], check=True)
-            return ["node", ROOT / f"node/build/{kind}-driver.js"], {}
-        case "c" | "cpp":
-            sanitized = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
-            driver = compile_driver(f"{kind}_driver.{client}", arguments, directory, *sanitized)
-            return [driver], {"LD_LIBRARY_PATH": str(directory)}
-        case _:
-            script = SUITE / f"drivers/{kind}_driver.py"
-            return [sys.executable, script, client], python_environment(arguments, directory)
 
 
 def prepare_process(
@@ -152,12 +104,6 @@ def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Star
             return partial(WorkMember if client == "work" else SubMember, built(arguments.broker))
         case _:
             return {"http": TakeMember, "websocket": SocketMember}[client]
-
-
-def data_directory() -> Path | None:
-    """A tmpfs, if it has enough space: no scenario depends on a flush, and a busy disk delays
-    all."""
-    return MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 4 << 30 else None
 
 
 def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace) -> int:
@@ -232,6 +178,22 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
         return failed
 
 
+def in_one_order(plays: list[tuple[Scenario, str]], seed: int) -> list[tuple[Scenario, str]]:
+    """Leaves the clients of `ON_RUST` one order of each scenario, and different ones."""
+    orders: dict[tuple[str, str], list[Scenario]] = {}
+    for scenario, client in plays:
+        orders.setdefault((f"{scenario.file}/{scenario.name}", client), []).append(scenario)
+
+    kept = []
+    for (name, client), variants in orders.items():
+        if client in ON_RUST:
+            first = random.Random(f"{seed} {name}").randrange(len(variants))
+            kept.append((variants[(first + ON_RUST.index(client)) % len(variants)], client))
+        else:
+            kept += [(variant, client) for variant in variants]
+    return kept
+
+
 def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     began = time.monotonic()
@@ -252,9 +214,11 @@ def main() -> int:
         for client in clients
         if client.name in (arguments.client or [client.name])
     ]
+    possible = [(client.adapt(it), client.name) for it, client in chosen if not client.reasons(it)]
+    impossible = len(chosen) - len(possible)
+    has_all_orders = arguments.all_orders or arguments.filters
     plays: list[tuple[AnyScenario, str]]
-    plays = [(client.adapt(it), client.name) for it, client in chosen if not client.reasons(it)]
-    impossible = len(chosen) - len(plays)
+    plays = [*(possible if has_all_orders else in_one_order(possible, arguments.seed))]
     plays += [
         (scenario, client)
         for scenario in load_spool_scenarios()

@@ -4,6 +4,7 @@ import copy
 import http.client
 import json
 import os
+import shutil
 import signal
 import ssl
 import subprocess
@@ -15,6 +16,13 @@ from runner.process import DEADLINE_S, Failure, Process
 
 # The gateway closes a connection that is idle for 30 s.
 IDLE_MAX_S = 10.0
+MEMORY = Path("/dev/shm")
+
+
+def data_directory() -> Path | None:
+    """A tmpfs, if it has enough space: no scenario depends on a flush, and a busy disk delays
+    all."""
+    return MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 4 << 30 else None
 
 
 class Refused(Failure):

@@ -60,6 +60,9 @@ class Process:
             raise self._ended()
         return line
 
+    def status(self) -> int | None:
+        return self._child.poll()
+
     def check_running(self) -> None:
         if self._child.poll() is not None:
             raise self._ended()

@@ -13,7 +13,7 @@ DEVICES = [f"device-{number}" for number in range(200)]
 # Its token has the rights of a device, and has expired two minutes before the play.
 EXPIRED = "device-expired"
 # No access; a topic or a group that the caller may not see.
-DENIED = ("QRT-0501", "QRT-040A", "QRT-0701")
+DENIED = ("QRT-0501", "QRT-040A", "QRT-0410")
 
 
 class Strangers:

@@ -14,7 +14,7 @@ from search.stage import Application, Refusal
 DELAYS_S = {"": 0.0, "near": 4.0, "far": 400.0}
 TTLS_S = {"": math.inf, "brief": 1.0, "long": 500.0}
 UNANSWERED_REQUEST_S = 2.0
-PRECONDITION_FAILED, PRODUCER_FENCED = "QRT-040E", "QRT-0603"
+PRECONDITION_FAILED, PRODUCER_FENCED = "QRT-040E", "QRT-0701"
 # The writer of a program that ends after one step.
 BRIEF = 2
 

@@ -1,0 +1,4 @@
+from collections.abc import Iterator
+from pathlib import Path
+def unnamed(quorate: Path) -> Iterator[str]:
+    return iter([])
