@@ -55,8 +55,12 @@ export class Member {
     this.#held.delete(handle);
 
     try {
-      if (answer === 'ack') held.ending.resolve(await this.#replyIfRequest(held.job));
-      else held.ending.reject(answer === 'nack' ? new Retry('failed') : new Reject('rejected'));
+      if (answer === 'ack') {
+        await this.#replyIfRequest(held.job);
+        held.ending.resolve(undefined);
+      } else {
+        held.ending.reject(answer === 'nack' ? new Retry('failed') : new Reject('rejected'));
+      }
     } catch (error) {
       held.ending.reject(error);
       throw error;
@@ -88,7 +92,7 @@ export class Member {
     await Promise.all(jobs.map((job) => this.#handle(job).catch(job.fail)));
   }
 
-  async #replyIfRequest({ headers, value, resultId }: Job): Promise<undefined> {
+  async #replyIfRequest({ headers, value, resultId }: Job): Promise<void> {
     const topic = headers['quorate-reply-to'];
     if (typeof topic === 'string') await this.client.publish(topic, { value, id: resultId, headers: { 'quorate-request': headers['quorate-request'] ?? null } });
   }

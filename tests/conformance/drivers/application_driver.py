@@ -8,7 +8,7 @@ import asyncio
 import sys
 from typing import Any, cast
 
-from application_member import Answer, Member
+from application_member import Member
 from faces import result, run_without_loop
 
 import quorate
@@ -114,7 +114,7 @@ class Application:
                 await member.join(group, topic, style)
                 self._member = member
             case ["ack" | "nack" | "reject" as answer, handle] if self._member:
-                await self._member.answer(handle, cast(Answer, answer))
+                await self._member.answer(handle, answer)
             case ["commit"] if self._member:
                 await self._member.commit()
             case _:

@@ -147,8 +147,12 @@ class handlers final : public style {
   void stop() override {
     std::unique_lock lock(mutex_);
     is_stopped_ = true;
-    started_.clear();
     for (worker &each : workers_) each.ends_run = true;
+
+    // A thread that still waits for records would get those that fail now, and fail them again.
+    changed_.wait(lock, [&] { return ended_workers_ + running_.size() == workers_.size(); });
+    gives_up_ = true;
+    started_.clear();
     changed_.notify_all();
     lock.unlock();
 
@@ -183,6 +187,9 @@ class handlers final : public style {
       if (const auto handle = std::exchange(self.handle, std::nullopt)) running_.erase(*handle);
       changed_.notify_all();
     }
+
+    ended_workers_++;
+    changed_.notify_all();
   }
 
   void handle(worker &self, const quorate::record &record) {
@@ -192,10 +199,10 @@ class handlers final : public style {
     self.record = &record;
     self.given.reset();
     running_.emplace(*self.handle, &self);
-    if (!is_stopped_) started_.emplace(*self.handle, record);
+    started_.emplace(*self.handle, record);
     changed_.notify_all();
 
-    changed_.wait(lock, [&] { return self.given || is_stopped_; });
+    changed_.wait(lock, [&] { return self.given || gives_up_; });
     // A handler cannot give its record back without an attempt.
     if (!self.given) throw std::runtime_error("the application ends");
     if (self.given == answer::nack) throw std::runtime_error("failed");
@@ -206,6 +213,8 @@ class handlers final : public style {
   std::mutex mutex_;
   std::condition_variable changed_;
   bool is_stopped_ = false;
+  bool gives_up_ = false;
+  std::size_t ended_workers_ = 0;
   std::optional<quorate::error> failure_;
   std::uint64_t next_handle_ = 0;
   // The records that `take` has not returned yet.

@@ -109,7 +109,7 @@ class Batches(Loop):
 class AsyncioBatches(Batches):
     async def _next(self, seconds: float) -> list[GroupRecord]:
         try:
-            return await asyncio.wait_for(anext(self._iterator()), seconds)
+            return list(await asyncio.wait_for(anext(self._iterator()), seconds))
         except asyncio.TimeoutError as error:
             if isinstance(error, quorate.Error):
                 raise
