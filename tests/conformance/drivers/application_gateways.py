@@ -72,15 +72,17 @@ class Gateways:
                 unknown = failure.unknown = unknown or failure.unknown
                 if not isinstance(failure, Transient):
                     raise
-                self.move_on(failure)
+                self.move_on(self._addresses[0], failure)
                 if (unknown and not repeatable) or time.monotonic() > deadline:
                     raise
             time.sleep(RETRY_PAUSE_S)
 
-    def move_on(self, failure: CallFailed) -> None:
-        print(f"leaving {self._addresses[0]}: {failure.line()}", file=sys.stderr)
-        self._addresses.rotate(-1)
-        self._disconnect()
+    def move_on(self, address: str, failure: CallFailed) -> None:
+        """Leaves a gateway that has failed, unless another call has left it already."""
+        print(f"leaving {address}: {failure.line()}", file=sys.stderr)
+        if address == self._addresses[0]:
+            self._addresses.rotate(-1)
+            self._disconnect()
 
     def request(
         self, method: str, path: str, body: object, headers: Mapping[str, str] | None = None
@@ -104,7 +106,7 @@ class Gateways:
         """Makes one attempt."""
         headers = {"Host": self._addresses[0], **self._credentials}
         try:
-            return Socket(WebSocket(self._connect(), headers))
+            return Socket(self._addresses[0], WebSocket(self._connect(), headers))
         except NotUpgraded as refusal:
             raise failure_of(json.loads(refusal.body)) from None
         except OSError as error:
@@ -141,7 +143,8 @@ class Gateways:
 class Socket:
     """The requests and events of one WebSocket."""
 
-    def __init__(self, socket: WebSocket) -> None:
+    def __init__(self, address: str, socket: WebSocket) -> None:
+        self.address = address
         self._socket = socket
         self._ids = itertools.count()
         # Messages that came while a request waited for its reply.

@@ -68,7 +68,8 @@ class Stream(ABC):
             raise
 
     def abandon(self, failure: Transient) -> None:
-        self._gateways.move_on(failure)
+        assert self.socket is not None, "only an open connection fails"
+        self._gateways.move_on(self.socket.address, failure)
         self.disconnect()
 
     def disconnect(self) -> None:
