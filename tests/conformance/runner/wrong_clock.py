@@ -38,7 +38,9 @@ class WrongClock:
         command = [os.environ.get("CC", "cc"), "-Wall", "-Werror", "-shared", "-fPIC"]
         source = SUITE / "drivers/wrong_clock.c"
         subprocess.run([*command, str(source), "-o", str(self._library)], check=True)
-        self._fixed = {name: self.new(directory / f"{name}.s", ahead) for name, ahead in CLOCKS.items()}
+        self._fixed = {
+            name: self.new(directory / f"{name}.s", ahead) for name, ahead in CLOCKS.items()
+        }
 
     def new(self, file: Path, seconds: int) -> Clock:
         return Clock(self._library, file, seconds)

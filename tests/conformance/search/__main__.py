@@ -8,7 +8,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
@@ -49,6 +49,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--shrink", type=float, default=180, metavar="SECONDS", help="for each failure")
     add("--jobs", type=int, default=12, help="programs at a time; real ones mostly wait")
     add("--aloud", action="store_true", help="prints each call of the given programs")
+    add("--traces", type=Path, metavar="DIRECTORY", help="gets the calls of each failed program")
     add("--unrepaired", action="store_true", help="treats known failures as new ones")
     add("--simulator", type=Path, help="the test program `simulation`; without it, all are real")
     add_programs(parser)
@@ -104,6 +105,16 @@ class Search:
                 print(f"FAILED {shlex.quote(str(result.program))}")
                 for finding in {each.rule: each for each in reversed(found)}.values():
                     print(f"    {finding}", flush=True)
+                self._save(result)
+
+    def _save(self, result: Result) -> None:
+        """A real play may not fail again."""
+        if directory := self._arguments.traces:
+            kind = "simulated" if result.program.is_simulated else "real"
+            directory.mkdir(parents=True, exist_ok=True)
+            file = directory / f"{kind}-{result.program.seed}.txt"
+            file.write_text("\n".join([str(result.program), *result.trace, ""]))
+            print(f"    its calls: {file}", flush=True)
 
     def cover_pairs(self, seeds: list[range]) -> None:
         """Only real plays count, because only they have every client."""
@@ -169,7 +180,9 @@ def run_all(search: Search, arguments: argparse.Namespace) -> list[str]:
     print("\n".join(search.pairs.report()))
     if search.pairs.missing:
         problems.append("some pairs did not occur; search/generate.py must make them more likely")
-    return problems + [f"repaired, so remove it from {FILE.name}: {it.says}" for it in search.repaired()]
+    return problems + [
+        f"repaired, so remove it from {FILE.name}: {it.says}" for it in search.repaired()
+    ]
 
 
 def main() -> int:

@@ -32,5 +32,5 @@ def result_of(verb: str, printed: str) -> list[str]:
     if verb == "lag":
         return [str(sum(partition["lag"] for partition in json.loads(printed)["partitions"]))]
     if verb == "parked":
-        return [f"{each['partition']},{each['offset']}" for each in json.loads(printed)["parked"]]
+        return [f"{each['partition']},{each['offset']}" for each in json.loads(printed)["records"]]
     return []

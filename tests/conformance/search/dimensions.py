@@ -50,8 +50,11 @@ _CANNOT = {
     "The client calls no handler.": ["c|cpp|http handlers"],
     "Node passes records only to handlers.": ["node single"],
     "Node has one batch at a time, which ends with its last answer.": ["node batches hold"],
-    "The client passes on one record at a time.": ["command batches", "http batches partition-order"],
-    "`sub --group` acknowledges each record.": ["command single nack|reject|hold|failing"],
+    "The client passes on one record at a time.": [
+        "command batches",
+        "http batches partition-order",
+    ],
+    "`sub --group` acknowledges each record.": ["command single nack|reject|redrive|hold|failing"],
     "Nothing is open after a request or a command.": [
         "http end-close|end-signal",
         "http|command end-return|end-exit|end-static",

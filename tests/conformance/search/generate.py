@@ -70,7 +70,7 @@ class _Author:
             "hold": lambda: [publish("hold"), *self._sometimes(Step("release"))],
             "failing": lambda: [publish("failing"), *self._sometimes(Step("release"))],
             "grow": lambda: [keyed(), step("grow", by=["double", "double", 1, 3]), keyed()],
-            "redrive": lambda: [publish(self._one_of("reject")), publish(), Step("redrive")],
+            "redrive": lambda: [publish("reject"), keyed(), Step("settle"), Step("redrive")],
             "retry": lambda: [publish(self._unfinished()), step("retry", pick=pick)],
             "done": lambda: [publish(self._unfinished()), step("done", pick=pick)],
             "reset": lambda: [publish(), step("reset", to=["earliest", "earliest", "latest"])],
@@ -137,8 +137,8 @@ class _Author:
         if has("id", 0.3):
             options["id"] = "yes"
         if has("delay", 0.15):
-            # A delay beyond the retention is refused.
-            is_short = "short-retention" in self._values
+            # A delay beyond the retention is refused, and a requester waits for its reply.
+            is_short = "short-retention" in self._values or options["how"] == "request"
             options["delay"] = draw.choice(["near"] if is_short else ["near", "far"])
         if has("ttl", 0.15) and options["how"] != "request":
             options["ttl"] = "long" if "delay" in options else draw.choice(["brief", "long"])

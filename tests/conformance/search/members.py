@@ -1,6 +1,6 @@
 """The members of the group. Each answers a record as its message's fate says."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from search.model.findings import GivenUp
 from search.model.group import GRACE_S, Delivery, Job, Member
@@ -20,6 +20,8 @@ from search.stage import Application, Refusal
 # Of an application's four handlers, two stay free.
 HOLDS_MAX = 2
 BACKOFF_MAX_S = 60.0
+# More than a program has records.
+TAKES_MAX = 2000
 _COMMITS = {"on-next": ["commit=on_next"], "manual-commit": ["commit=manual"], "on-ack": []}
 
 
@@ -118,10 +120,14 @@ class Members:
                 self._answer(worker, *worker.held.pop(0), "ack")
 
     def serve(self) -> None:
+        """Returns when no member gets a record at once."""
         if not self._workers:
             self._scene.stage.sleep(POLL_S)
-        for worker in list(self._workers.values()):
-            self._serve(worker)
+        for _ in range(TAKES_MAX):
+            have_records = [self._serve(worker) for worker in list(self._workers.values())]
+            if not any(have_records):
+                return
+        raise self._scene.findings.give_up("endless", "the members get records without a pause")
 
     def _serve(self, worker: _Worker, is_leaving: bool = False) -> bool:
         """Takes records once, and answers them. Returns whether there were any."""
@@ -143,6 +149,8 @@ class Members:
 
     def _deliver(self, worker: _Worker, seen: Seen) -> Delivery:
         scene = self._scene
+        if scene.program.has("command") and scene.program.has("handlers"):
+            seen = replace(seen, publisher=None)
         record = scene.learn(seen)
         if record.message.fate[:1] != ["failing"]:
             self._last_delivery = scene.now

@@ -27,7 +27,7 @@ class Operator:
         return True
 
     def redrive(self, _: Step) -> bool:
-        if not self._scene.has_group:
+        if not any(job.may_be_set_aside for job in self._scene.group.jobs()):
             return False
         if self._scene.program.has("dead-letters"):
             self._redrive_letters()

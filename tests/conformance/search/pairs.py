@@ -28,13 +28,13 @@ class Pairs:
         self.missing -= pairs_of(occurred)
 
     def choose(self, *pools: list[Program]) -> list[Program]:
-        """Removes programs from the pools in turn, until they plan each missing pair that they can."""
+        """Removes programs from the pools in turn, until these plan each missing pair."""
         missing = set(self.missing)
         gains = [[pairs_of(each.planned_values()) & missing for each in pool] for pool in pools]
         chosen: list[Program] = []
         while any(any(of_pool) for of_pool in gains):
             for pool, of_pool in zip(pools, gains, strict=True):
-                best = max(range(len(pool)), key=lambda at: len(of_pool[at]))  # noqa: B023
+                best = max(range(len(pool)), key=lambda at: len(of_pool[at]))
                 if not of_pool[best]:
                     continue
                 chosen.append(pool.pop(best))

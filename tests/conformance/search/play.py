@@ -181,14 +181,13 @@ class _Play:
 
 def play(program: Program, new_stage: Callable[[Program], Stage]) -> Result:
     findings = Findings(program.deployed_values())
-    trace: list[str] = []
     try:
         with closing(new_stage(program)) as stage:
-            _Play(Scene(program, stage, findings, trace.append)).run()
+            _Play(Scene(program, stage, findings)).run()
     except GivenUp:
         pass
     except Refusal as refusal:
         findings.add("refused", str(refusal), refusal.code)
     except Exited as exited:
         findings.add("ended", str(exited))
-    return Result(program, findings.found, findings.occurred, trace)
+    return Result(program, findings.found, findings.occurred, findings.trace)

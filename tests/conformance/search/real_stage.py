@@ -175,7 +175,8 @@ class RealStage(Stage):
         return result_of(verb, self._run("--json", *command_of(verb, *arguments)))
 
     def log(self, topic: str) -> list[Seen]:
-        records, query = [], ""
+        records: list[Seen] = []
+        query = ""
         while True:
             page = self._insist(f"topics/{topic}/records?until=tail{query}")
             records += map(seen_in_json, page["records"])

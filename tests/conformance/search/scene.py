@@ -32,13 +32,10 @@ def records_in(reply: list[str]) -> list[tuple[str, Seen]]:
 
 
 class Scene:
-    def __init__(
-        self, program: Program, stage: Stage, findings: Findings, trace: Callable[[str], None]
-    ) -> None:
+    def __init__(self, program: Program, stage: Stage, findings: Findings) -> None:
         self.program = program
         self.stage = stage
         self.findings = findings
-        self._trace = trace
         self.order = _ORDERS[program.chosen("order")]
         self.has_group = False
         # Serves the members while another caller waits.
@@ -62,7 +59,7 @@ class Scene:
         return self.stage.now()
 
     def trace(self, text: str) -> None:
-        self._trace(f"{self.now:7.2f} {text}")
+        self.findings.trace.append(f"{self.now:7.2f} {text}")
 
     def caller(self, application: str, number: int = 0) -> Caller:
         has_instances = self.program.has("several-certificates")

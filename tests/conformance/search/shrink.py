@@ -49,7 +49,9 @@ def _is_possible(program: Program) -> bool:
     if program.is_simulated and not values.isdisjoint(NOT_SIMULATED):
         return False
     for step in (each for each in program.steps if each.verb == "publish"):
-        needs_key = program.has("compacted") or not step.values().isdisjoint(["atomic", "condition"])
+        needs_key = program.has("compacted") or not step.values().isdisjoint(
+            ["atomic", "condition"]
+        )
         if needs_key and NO_KEY in step.keys:
             return False
         # Only messages that are awaited one by one may differ in their keys.

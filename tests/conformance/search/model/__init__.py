@@ -1,1 +1,1 @@
-"""What each caller must see, by the manual's promises. It has no I/O, and takes time as an argument."""
+"""What each caller must see, by the manual's promises. It has no I/O and no clock."""

@@ -24,9 +24,12 @@ class Findings:
     def __init__(self, values: set[str]) -> None:
         self.occurred = values
         self.found: list[Finding] = []
+        # The steps and calls of the play, with the findings between them.
+        self.trace: list[str] = []
 
     def add(self, rule: str, text: str, *facts: str) -> None:
         self.found.append(Finding(rule, text, frozenset({*self.occurred, *filter(None, facts)})))
+        self.trace.append(f"FOUND {self.found[-1]}")
 
     def give_up(self, rule: str, text: str, *facts: str) -> GivenUp:
         self.add(rule, text, *facts)

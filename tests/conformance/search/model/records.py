@@ -52,7 +52,8 @@ class Seen:
     place: Place
     key: str
     value: str
-    publisher: str
+    # None if the client does not pass it on.
+    publisher: str | None
     headers: dict[str, str] = field(default_factory=dict)
 
     def __str__(self) -> str:

@@ -53,13 +53,14 @@ class Topic:
         """C1. In a compacted topic, an expired message comes as a tombstone."""
         is_tombstone = self.is_compacted and not seen.value and known.may_have_expired(now)
         has_value = is_tombstone or seen.value == known.seen.value
-        if not has_value or (seen.key, seen.publisher) != (known.key, known.seen.publisher):
+        has_publisher = seen.publisher in (None, known.seen.publisher)
+        if not (has_value and has_publisher and seen.key == known.key):
             self._findings.add("record-changed", f"{seen!r} was {known.seen!r}")
 
     def _check_origin(self, record: Record) -> None:
         """P21 and P13."""
         publisher = record.message.publisher if self._stores_publisher else ""
-        if record.seen.publisher != publisher:
+        if record.seen.publisher not in (None, publisher):
             text = f"{record} names `{record.seen.publisher}` instead of `{publisher}`"
             self._findings.add("wrong-publisher", text)
 
