@@ -13,7 +13,7 @@ let member: Member | undefined;
 
 function messageOf(text: string): Message {
   const [value = '', key = '', id = '', delay, ttl] = text.split(',');
-  return { value: value || null, key: key || null, id: id || null, delayMs: delay ? Number(delay) : null, ttlMs: ttl ? Number(ttl) : null };
+  return { value, key: key || null, id: id || null, delayMs: delay ? Number(delay) : null, ttlMs: ttl ? Number(ttl) : null };
 }
 
 function expectedEnd(message: string): number | undefined {

@@ -35,7 +35,7 @@ static void read_messages(char *rest) {
     message_fields_t fields = parse_message(field(&rest));
     quorate_message_t message = QUORATE_MESSAGE_INIT;
     message.payload = fields.value;
-    message.payload_len = fields.value == NULL ? 0 : strlen(fields.value);
+    message.payload_len = strlen(fields.value);
     message.key = fields.key;
     message.key_len = fields.key == NULL ? 0 : strlen(fields.key);
     message.delay_us = fields.delay_ms * 1000;

@@ -17,8 +17,7 @@ quorate::milliseconds milliseconds_of(const char *text) {
 }
 
 quorate::message message_of(const message_fields_t &fields) {
-  quorate::message message;
-  if (fields.value != nullptr) message.payload(fields.value);
+  quorate::message message(fields.value);
   if (fields.key != nullptr) message.key(fields.key);
   if (fields.id != nullptr) message.id(quorate::id_of(fields.id));
   if (fields.delay_ms != 0) message.delay(quorate::milliseconds(fields.delay_ms));

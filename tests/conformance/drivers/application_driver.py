@@ -25,7 +25,7 @@ def arguments_of(message: str) -> dict[str, Any]:
     """The arguments of `send` for a MESSAGE."""
     value, key, id, delay, ttl, _ = message.split(",")
     return {
-        "value": value or None,
+        "value": value,
         "key": key or None,
         "id": id or None,
         "delay": seconds(delay) if delay else None,
@@ -148,8 +148,7 @@ class Application:
             self._requester = await result(self._client.requester(replies))
 
         arguments = {name: it for name, it in arguments_of(message).items() if it is not None}
-        value = arguments.pop("value", None)
-        reply = self._requester.request(topic, value, timeout=seconds(wait), **arguments)
+        reply = self._requester.request(topic, timeout=seconds(wait), **arguments)
         return cast(quorate.Record, await result(reply))
 
     async def _subscribe(self, topics: str, until: str) -> None:

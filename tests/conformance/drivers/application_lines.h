@@ -15,7 +15,7 @@ enum { BATCH_RECORDS = 8, SUBSCRIPTION_RECORDS = 100 };
 
 typedef enum { NO_CONDITION, EXPECT_END, EXPECT_NEWEST } condition_t;
 
-/* A MESSAGE. Its texts point into the line; a text is NULL, and a time 0, if its field is empty. */
+/* A MESSAGE. Its texts point into the line; a missing key or id is NULL, and a missing time 0. */
 typedef struct {
   const char *value, *key, *id;
   int64_t delay_ms, ttl_ms;
@@ -32,7 +32,7 @@ static inline const char *optional_part(char **rest) {
 
 static inline message_fields_t parse_message(char *text) {
   message_fields_t message;
-  message.value = optional_part(&text);
+  message.value = field_before(",", &text);
   message.key = optional_part(&text);
   message.id = optional_part(&text);
   message.delay_ms = atoll(field_before(",", &text));
