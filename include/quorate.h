@@ -179,13 +179,13 @@
 #define QUORATE_VERSION_MAJOR 0
 
 /** See `QUORATE_VERSION_MAJOR`. */
-#define QUORATE_VERSION_MINOR 10
+#define QUORATE_VERSION_MINOR 11
 
 /** See `QUORATE_VERSION_MAJOR`. */
 #define QUORATE_VERSION_PATCH 0
 
 /** `major * 10000 + minor * 100 + patch`. */
-#define QUORATE_VERSION_NUMBER 1000
+#define QUORATE_VERSION_NUMBER 1100
 
 /** The ABI version a program was compiled for. Compare it with `quorate_abi_version()`. */
 #define QUORATE_ABI_VERSION 0

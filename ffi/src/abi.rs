@@ -88,11 +88,11 @@ pub const QUORATE_LOG_TRACE: i32 = 5;
 /// The version of this header.
 pub const QUORATE_VERSION_MAJOR: u32 = 0;
 /// See `QUORATE_VERSION_MAJOR`.
-pub const QUORATE_VERSION_MINOR: u32 = 10;
+pub const QUORATE_VERSION_MINOR: u32 = 11;
 /// See `QUORATE_VERSION_MAJOR`.
 pub const QUORATE_VERSION_PATCH: u32 = 0;
 /// `major * 10000 + minor * 100 + patch`.
-pub const QUORATE_VERSION_NUMBER: u32 = 1000;
+pub const QUORATE_VERSION_NUMBER: u32 = 1100;
 /// The ABI version a program was compiled for. Compare it with `quorate_abi_version()`.
 pub const QUORATE_ABI_VERSION: u32 = 0;
 

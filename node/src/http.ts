@@ -19,7 +19,7 @@ export const CHARACTERS_MAX = 1_000_000;
 export const REMOVES_TRACE = true as boolean;
 
 /** `quorate cluster clients` shows it. */
-const USER_AGENT = 'quorate-node/0.10.0';
+const USER_AGENT = 'quorate-node/0.11.0';
 
 /** The progress of a body is seen in steps of this size. */
 const PIECE_BYTES = 64 * 1024;

@@ -16,7 +16,7 @@ from harness.manifests import Object
 from harness.terminal import CommandError, Terminal, wait_until
 
 PRINT = "quorate manifests kubernetes --name prod --storage 100Gi"
-IMAGE = "--image registry.example.com/quorate:0.10.0"
+IMAGE = "--image registry.example.com/quorate:0.11.0"
 ISSUE = (
     "kubectl exec prod-1 -- quorate cert issue admin alice"
     " --ca /etc/quorate/authority --out /tmp/admin"

@@ -297,7 +297,7 @@ fn image(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(allowed) {
         Ok(text.to_owned())
     } else {
-        Err("expected an image such as registry.example.com/quorate:0.10.0".to_owned())
+        Err("expected an image such as registry.example.com/quorate:0.11.0".to_owned())
     }
 }
 
