@@ -1,4 +1,4 @@
-//! The options that choose the access rules of a new cluster.
+//! The option that chooses the access rules of a new cluster.
 
 /// Whether a new cluster is closed or open.
 #[derive(Debug, Default, clap::Args)]
@@ -6,10 +6,6 @@ pub(crate) struct InitialAccess {
     /// Start with a rule that lets every client publish to, read and delete every topic
     #[arg(long)]
     open: bool,
-    /// Start without access rules, so that a client may do only what an administrator allows; this
-    /// is the default
-    #[arg(long, conflicts_with = "open")]
-    closed: bool,
 }
 
 impl InitialAccess {

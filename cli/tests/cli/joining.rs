@@ -149,7 +149,7 @@ fn closed_cluster_keeps_the_rules_of_its_administrators() {
 
 #[quorate_tests::test]
 fn new_cluster_is_open_only_on_request() {
-    for (option, rules) in [(Some("--open"), 1), (Some("--closed"), 0), (None, 0)] {
+    for (option, rules) in [(Some("--open"), 1), (None, 0)] {
         let home = Home::new();
         let ports = ReservedPorts::take();
         let port = ports.to_string();

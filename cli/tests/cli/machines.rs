@@ -26,7 +26,7 @@ impl BrokerMachine {
     /// The same with a change to the command that starts the broker.
     pub(crate) fn create_with(settings: &str, change: impl FnOnce(&mut Command)) -> Self {
         Self::start(
-            &["cluster", "create", "prod", "--closed", "--dir", "etc"],
+            &["cluster", "create", "prod", "--dir", "etc"],
             settings,
             change,
         )

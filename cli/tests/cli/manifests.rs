@@ -136,7 +136,7 @@ fn set_is_refused_when_pods_cannot_use_it() {
         ("logging.audit_file=/dev/stdout", "name a regular file"),
         ("logging.audit_file=a\nb", "line break"),
     ] {
-        let refused = print(&home, &["--name", "prod", "--closed", "--set", setting]);
+        let refused = print(&home, &["--name", "prod", "--set", setting]);
         assert_eq!(
             (refused.code, refused.stdout.as_str()),
             (2, ""),

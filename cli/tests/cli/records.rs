@@ -236,7 +236,7 @@ fn options_apply_to_each_record() {
     let record = json!({"partition": 7, "value": 1, "headers": {"a": "1", "quorate-expires": "1"}});
     fs::write(home.path("in"), format!("{record}\n{record}\n")).unwrap();
     let line = "pub jobs --records in --partition 1 --header a=2 --ttl 1h --delay 1m --rate 1000 \
-                --expect-end 0 --ack quorum --windows-text";
+                --expect-end 0 --ack quorum";
     run(&home, 0, line);
     assert_says(&run(&home, 1, line), "line 1: ");
     let records = export(&home, "jobs").objects();
@@ -259,10 +259,10 @@ fn options_that_contradict_the_input_are_refused() {
         "--delete",
     ];
     for (input, own) in [
-        ("--records", ["--key a", "--expect-newest none"]),
-        ("--value-file", ["--records in", "--windows-text"]),
+        ("--records", &["--key a", "--expect-newest none"][..]),
+        ("--value-file", &["--records in"]),
     ] {
-        for other in both.into_iter().chain(own) {
+        for other in both.iter().chain(own) {
             let ran = run(&home, 2, &format!("pub orders {input} in {other}"));
             assert_says(&ran, "cannot be used with");
         }

@@ -61,9 +61,6 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     #[arg(conflicts_with_all = ["message", "input", "sequence", "delete"])]
     value_file: Option<PathBuf>,
-    /// Has no effect: lines are always converted
-    #[arg(long, requires = "input", conflicts_with = "value_file", hide = true)]
-    windows_text: bool,
     /// Number of messages; 0 = no limit [default: 1, or all lines]
     #[arg(long, value_name = "N", value_parser = values::number::<u64>)]
     count: Option<u64>,
