@@ -103,7 +103,7 @@ export interface Problem {
 }
 
 /** The field that a gateway has refused a request for, because it does not know it. */
-export function unknownFieldIn(detail: string): string | undefined {
+function unknownFieldIn(detail: string): string | undefined {
   return /unknown field `(\w+)`/.exec(detail)?.[1];
 }
 

@@ -12,7 +12,6 @@ import type { WireRecord } from './records.js';
 const [LINE_FEED, DATA, EVENT, ID, COMMENT] = [...toBinary('\ndei:')] as [number, number, number, number, number];
 
 export async function openStream({ topic, from, partition, after }: Wanted, send: Send): Promise<Feed> {
-  // Without `from`, a gateway before version 0.10 resumes only the partitions in the id.
   const query = new URLSearchParams({ from, ...(partition !== undefined && { partition: String(partition) }) });
   const path = `${pathOf('topic', topic)}/records?${query.toString()}`;
   const headers = { accept: 'text/event-stream', ...(after ? { 'last-event-id': after } : {}) };

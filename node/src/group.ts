@@ -8,7 +8,7 @@ import type { HandlerStarts } from './handler-starts.js';
 import type { BatchJob, Handler, RunningJob } from './job.js';
 import { type Confirmation, type Connection, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
 import { check, type OrNull, pathOf, STRINGS, wholeMs, withoutNulls } from './options.js';
-import { errorOfMessage, unknownField } from './socket-messages.js';
+import { errorOfMessage } from './socket-messages.js';
 import { WebSocket } from './websocket.js';
 
 /** The settings that all members of a group share. A duration may have a unit, such as `5s`. */
@@ -67,8 +67,6 @@ interface Program<Given> {
 /** The gateway's limit of unanswered records. */
 const SLOTS_MAX = 1_000;
 const WAIT_MAX_MS = 600_000;
-/** Without these fields of a join, a worker is only slower, and gets jobs again later. */
-const FIELDS_AFTER_0_9 = ['previous', 'ahead'];
 
 export async function run(gateways: Gateways, program: Program<RunningJob>, given?: OrNull<RunOptions>): Promise<void> {
   const { parallel = 1, ...options } = gateways.options<RunOptions>('run', given);
@@ -153,17 +151,12 @@ function join(
   return gateways.retry(call, async (send, gateway, token) => {
     const socket = await WebSocket.open(send);
     const messages = socket.messages<SocketMessage>();
-    const ask = async (request: object): Promise<SocketMessage | undefined> => {
-      socket.send(request);
-      const next = await messages.next();
-      if (next.done) return undefined;
-      const field = unknownField(next.value) ?? '';
-      return FIELDS_AFTER_0_9.includes(field) ? ask({ ...request, [field]: undefined }) : next.value;
-    };
 
     const order = hasBatches ? { one_per_partition: false } : { one_per_partition: true, ahead: true };
     // A join must not create a group that was deleted meanwhile, and start over.
-    const reply = await ask({ type: 'join', ...wanted, ...order, requeue_later: true, raw: true, ...worker, create: !call.endless });
+    socket.send({ type: 'join', ...wanted, ...order, requeue_later: true, raw: true, ...worker, create: !call.endless });
+    const next = await messages.next();
+    const reply = next.done ? undefined : next.value;
     try {
       if (reply?.type === 'ack') return { socket, messages, reply, gateway, token };
       throw reply?.type === 'error' ? errorOfMessage(reply) : new Error('the gateway has not confirmed the join');

@@ -1,6 +1,6 @@
 // What a gateway sends on a WebSocket.
 
-import { fromProblem, type Outcome, type QuorateError, unknownFieldIn } from './errors.js';
+import { fromProblem, type Outcome, type QuorateError } from './errors.js';
 import type { WireRecord } from './records.js';
 
 /** A record, as it comes with `raw`. */
@@ -21,9 +21,4 @@ export function wireOf(event: RecordEvent): WireRecord {
 export function errorOfMessage({ error, qrt: code, retryable, outcome }: ErrorMessage): QuorateError {
   const status = ['UNAVAILABLE', 'TIMEOUT'].includes(error.code) ? 503 : 400;
   return fromProblem({ status, code, detail: error.message, retryable, outcome });
-}
-
-/** The field that a gateway has refused a request for, because it does not know it. */
-export function unknownField(message: { type: string } | undefined): string | undefined {
-  return message?.type === 'error' ? unknownFieldIn((message as ErrorMessage).error.message) : undefined;
 }

@@ -20,14 +20,14 @@ pub const FEATURE_LEVELS: RangeInclusive<u16> = 1..=10;
 
 /// The level of [`OLDEST_RELEASE`]. A cluster below it is raised to it at its start, before any
 /// partition is opened, so only the code that replays the metadata's log meets a lower one.
-pub const LEVEL_MIN: u16 = 9;
+pub const LEVEL_MIN: u16 = 10;
 
 /// The oldest release whose clients and brokers work together with this build.
-pub const OLDEST_RELEASE: &str = "0.9";
+pub const OLDEST_RELEASE: &str = "0.10";
 
 /// The bits in `features` that every client and broker sets since [`OLDEST_RELEASE`]. Each side
 /// refuses another one that lacks any of them.
-pub const REQUIRED_FEATURES: u64 = 0x1_F59E;
+pub const REQUIRED_FEATURES: u64 = 0xF_F59E;
 
 /// The bit in `features` of a broker that renews certificates, and of a client that asks for it.
 pub const FEATURE_CERTIFICATES: u64 = 1;
@@ -35,17 +35,6 @@ pub const FEATURE_CERTIFICATES: u64 = 1;
 /// The bit in `features` of a broker whose cluster has an id, and of a client that knows the frame
 /// [`ClusterIdentity`].
 pub const FEATURE_CLUSTER_ID: u64 = 32;
-
-/// The bit in `features` of a client that reads batches with a publisher.
-pub const FEATURE_PUBLISHERS: u64 = 1 << 17;
-
-/// The bit in `features` of a client that wants the cluster's time with each Pong of the control
-/// stream, in a [`TimeMark`](crate::TimeMark).
-pub const FEATURE_TIME: u64 = 1 << 18;
-
-/// The bit in `features` of a broker that accepts the number of partitions in a Publish frame, and
-/// of a client that answers the frame [`Boundary`](crate::Boundary).
-pub const FEATURE_BOUNDARIES: u64 = 1 << 19;
 
 /// The longest batch that may be sent before its stream is accepted. Until then it waits in QUIC's
 /// window, where the broker does not count its memory.

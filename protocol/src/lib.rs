@@ -139,9 +139,9 @@ pub use group_owner::{GroupOwner, GroupOwnerText, GroupOwners, RestoreGroupOwner
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart};
 pub use hello::{
-    BrokerInfo, ClusterIdentity, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_LEVELS, FEATURE_PUBLISHERS, FEATURE_TIME, FIRST_BATCH_BYTES_MAX, Hello, HelloAck,
-    HelloReject, LEVEL_MIN, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES,
+    BrokerInfo, ClusterIdentity, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, FEATURE_LEVELS,
+    FIRST_BATCH_BYTES_MAX, Hello, HelloAck, HelloReject, LEVEL_MIN, OLDEST_RELEASE,
+    PROTOCOL_VERSION, REQUIRED_FEATURES,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{

@@ -38,8 +38,7 @@ pub struct PublishHeader {
     pub level: AckLevel,
     /// 0, or [`PublishHeader::EXPECT_NEWEST`].
     pub flags: u8,
-    /// The number of partitions by which the batch was routed; 0 = not stated. Only with
-    /// [`FEATURE_BOUNDARIES`](crate::FEATURE_BOUNDARIES).
+    /// The number of partitions by which the batch was routed; 0 = not stated.
     pub partitions: u16,
     /// Time limit for accepting the batch; 0 = default.
     pub deadline_ms: u32,

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
 use quorate::{Client, Message};
-use quorate_protocol::LEVEL_MIN;
-use quorate_protocol::internal::levels::BALANCING_LEVEL;
+use quorate_protocol::internal::levels::{BALANCING_LEVEL, BOUNDARY_LEVEL};
+use quorate_protocol::{FEATURE_LEVELS, GroupOwner, LEVEL_MIN, Text};
 use quorate_tests::{Brokers, ClusterPlan, eventually};
 
 use crate::operator::{Operator, contents, stored};
@@ -20,6 +20,10 @@ const ORDERS_PER_PARTITION: u64 = 150;
 const WITH_GROUPS: u16 = 2;
 /// The first release with backups, spools and quotas.
 const WITH_BACKUPS: u16 = 3;
+/// The first release with stored publishers and owners of groups.
+const WITH_OWNERS: u16 = 10;
+/// The messages of the topic `grown` from before it got its second partition.
+const BEFORE_GROWTH: u64 = 8;
 
 fn archive(minor: u16) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../tests/releases/0.{minor}.tar.gz"))
@@ -100,6 +104,69 @@ async fn check_groups_and_keys(client: &Client) {
     assert_eq!(crew.partitions[0].lag, 0, "{crew:?}");
 }
 
+async fn check_owners(client: &Client, minor: u16) {
+    let groups = client.copies().groups().await.unwrap();
+    let owners: Vec<_> = groups.into_iter().map(|group| group.owner).collect();
+
+    // In the order of their names: `billing`, `crew` and `owned`.
+    if minor < WITH_OWNERS {
+        assert_eq!(owners, [GroupOwner::Shared, GroupOwner::Shared]);
+    } else {
+        let shop = GroupOwner::Application(Text::clipped("client/shop"));
+        assert_eq!(owners, [GroupOwner::Unclaimed, GroupOwner::Unclaimed, shop]);
+    }
+}
+
+async fn check_publishers(client: &Client) {
+    client
+        .publish("signed", Message::new("third"))
+        .await
+        .unwrap();
+
+    let signed = stored(client, "signed").await;
+    let publishers: Vec<_> = signed
+        .values()
+        .map(|one| one.publisher.as_deref())
+        .collect();
+    let shop = Some("client/shop");
+    assert_eq!(publishers, [shop, shop, Some("admin/admin")]);
+}
+
+async fn check_boundaries(client: &Client) {
+    let grown = client.copies().growths().await.unwrap();
+    let growths = grown.values().flat_map(|growths| growths.list.iter());
+    let growths: Vec<_> = growths
+        .map(|one| (one.partitions, one.boundaries[0].get()))
+        .collect();
+    assert_eq!(growths, [(2, BEFORE_GROWTH)]);
+
+    let records = stored(client, "grown").await;
+    let has_moved_keys = records.keys().any(|(partition, _)| *partition == 1);
+    assert!(has_moved_keys);
+    for old in records
+        .range(..(0, BEFORE_GROWTH))
+        .map(|(_, record)| record)
+    {
+        let again = Message::new("again").key(old.key.clone().unwrap());
+        let receipt = client.publish("grown", again.id(old.id.unwrap())).await;
+        assert!(receipt.unwrap().duplicate, "{:?}", old.key);
+    }
+}
+
+/// What a backup has too, beside the records.
+async fn check_features(client: &Client, minor: u16) {
+    if minor >= WITH_GROUPS {
+        check_groups_and_keys(client).await;
+        check_owners(client, minor).await;
+    }
+    if minor >= WITH_OWNERS {
+        check_publishers(client).await;
+    }
+    if minor >= BOUNDARY_LEVEL {
+        check_boundaries(client).await;
+    }
+}
+
 async fn check_rules_and_quotas(client: &Client, minor: u16) {
     let admin = client.admin();
     let rules = admin.access_rules().await.unwrap().rules;
@@ -124,7 +191,7 @@ async fn check_spool(operator: &Operator, client: &Client) {
 }
 
 /// Restores the backup as it is stored, and then continues it.
-async fn check_backup(operator: &Operator, source: &Client) {
+async fn check_backup(operator: &Operator, source: &Client, minor: u16) {
     let target = ClusterPlan::of(3).start().await;
     operator.add_context("target", &target).await;
     operator.ok("backup verify backup").await;
@@ -139,7 +206,7 @@ async fn check_backup(operator: &Operator, source: &Client) {
             "{topic}"
         );
     }
-    check_groups_and_keys(&restored).await;
+    check_features(&restored, minor).await;
 
     operator.ok("backup create backup --context stored").await;
     operator.ok("backup verify backup").await;
@@ -166,13 +233,11 @@ async fn check_release(minor: u16) {
 
     check_orders(&client).await;
     check_rules_and_quotas(&client, minor).await;
-    if minor >= WITH_GROUPS {
-        check_groups_and_keys(&client).await;
-    }
+    check_features(&client, minor).await;
     if minor >= WITH_BACKUPS {
         operator.add_context("stored", &brokers).await;
         check_spool(&operator, &client).await;
-        check_backup(&operator, &client).await;
+        check_backup(&operator, &client, minor).await;
     }
 
     // The balancer must not begin to move the data of a cluster that has never had it.
@@ -180,7 +245,8 @@ async fn check_release(minor: u16) {
     assert_eq!(balancing.replicas, minor >= BALANCING_LEVEL);
 
     brokers.wait_caught_up(&client, "orders").await;
-    assert!(client.admin().finalize().await.unwrap().changed);
+    let finalized = client.admin().finalize().await.unwrap();
+    assert_eq!(finalized.changed, LEVEL_MIN < *FEATURE_LEVELS.end());
     brokers.kill_all().await;
     brokers.restart_all().await;
     check_orders(&brokers.client().await).await;
@@ -212,4 +278,5 @@ releases! {
     data_of_0_7_opens: 7,
     data_of_0_8_opens: 8,
     data_of_0_9_opens: 9,
+    data_of_0_10_opens: 10,
 }

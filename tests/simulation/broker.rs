@@ -246,6 +246,7 @@ impl BrokerHost {
                 u128::from(random.next()) << 64 | u128::from(random.next())
             }),
             memory: ByteSize::new(self.memory),
+            oldest_level: quorate_protocol::LEVEL_MIN,
             newest_level: *quorate_protocol::FEATURE_LEVELS.end(),
             spans: None,
             audit: None,

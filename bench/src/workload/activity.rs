@@ -27,7 +27,7 @@ struct Counters {
 struct BrokerSample {
     at: MonotonicTime,
     flushes: u64,
-    /// The seconds of the busiest task of each pool. Brokers before version 0.7 report none.
+    /// The seconds of the busiest task of each pool.
     task_seconds: Vec<f64>,
 }
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::UdpSocket;
 use std::sync::Arc;
 
-use quorate_protocol::{ByteSize, FEATURE_LEVELS};
+use quorate_protocol::{ByteSize, FEATURE_LEVELS, LEVEL_MIN};
 use quorate_storage::{DiskStorage, OpenFiles, Storage};
 
 use crate::audit::AuditLog;
@@ -38,6 +38,9 @@ pub struct Environment {
     pub entropy: Entropy,
     /// The memory that this process may use.
     pub memory: ByteSize,
+    /// The level to which the broker raises a lower one at its start. Tests of an upgrade lower it,
+    /// because a version need not have two levels.
+    pub oldest_level: u16,
     /// The newest feature level to support. A level below this version's makes the broker behave
     /// like an earlier version.
     pub newest_level: u16,
@@ -65,6 +68,7 @@ impl Environment {
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(random),
             memory: memory(),
+            oldest_level: LEVEL_MIN,
             newest_level: *FEATURE_LEVELS.end(),
             spans: None,
             audit: None,

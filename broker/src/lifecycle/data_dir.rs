@@ -49,6 +49,7 @@ pub(crate) struct StartingPoint {
     pub(crate) fresh: bool,
     /// The cluster's feature level when the directory was last used, and the newest supported one.
     pub(crate) feature_levels: RangeInclusive<u16>,
+    pub(crate) oldest_level: u16,
 }
 
 /// Opens or creates the data directory. Also returns whether it is fresh: no Raft group was ever
@@ -156,6 +157,7 @@ pub(crate) fn starting_point(
         first_start,
         fresh,
         feature_levels,
+        oldest_level: environment.oldest_level,
     })
 }
 

@@ -42,6 +42,8 @@ pub struct Config {
     pub starts: u64,
     /// The feature level in the data directory, and the newest one that this broker supports.
     pub feature_levels: RangeInclusive<u16>,
+    /// The level to which a lower one is raised at the start.
+    pub oldest_level: u16,
     /// The cluster's first members, from the data directory. `None`: this broker has to ask a
     /// member.
     pub origin: Option<ClusterOrigin>,

@@ -277,7 +277,7 @@ async fn register(
     let registering = async {
         own_zone.record_early().await;
         register_and_catch_up(config, proposer).await?;
-        raise_to_minimum(proposer)
+        raise_to_minimum(proposer, config.oldest_level)
             .await
             .map_err(MetadataStartError::Register)?;
         raise_at_start(proposer, *config.feature_levels.end()).await;

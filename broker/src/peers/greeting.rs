@@ -4,8 +4,8 @@
 use std::ops::RangeInclusive;
 
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, HelloReject, HybridTime, Kind, LEVEL_MIN, OLDEST_RELEASE,
-    PROTOCOL_VERSION, PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE, Text,
+    Bounded, BrokerId, ErrorCode, HelloReject, HybridTime, Kind, OLDEST_RELEASE, PROTOCOL_VERSION,
+    PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE, Text,
 };
 
 use crate::peers::process_history::Rejection;
@@ -89,7 +89,11 @@ pub(crate) fn check(config: &Config, levels: &Levels, hello: &PeerHello) -> Resu
         return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
     }
     let theirs = hello.feature_level_min..=hello.feature_level_max;
-    check_levels((config.me, levels), (hello.broker, &theirs))
+    check_levels(
+        config.oldest_level,
+        (config.me, levels),
+        (hello.broker, &theirs),
+    )
 }
 
 /// Checks that the dialled broker is the expected one, and that the versions overlap.
@@ -111,7 +115,11 @@ pub(crate) fn check_ack(
         return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
     }
     let theirs = ack.feature_level_min..=ack.feature_level_max;
-    check_levels((config.me, levels), (ack.broker, &theirs))
+    check_levels(
+        config.oldest_level,
+        (config.me, levels),
+        (ack.broker, &theirs),
+    )
 }
 
 /// The acknowledgement that accepts a greeting, with the frame versions that both brokers know.
@@ -158,7 +166,11 @@ pub(crate) fn starts(config: &Config) -> PeerStarts {
 }
 
 /// Checks that there is a feature level at which both brokers can work.
-fn check_levels(one: (BrokerId, &Levels), other: (BrokerId, &Levels)) -> Result<(), Rejection> {
+fn check_levels(
+    oldest: u16,
+    one: (BrokerId, &Levels),
+    other: (BrokerId, &Levels),
+) -> Result<(), Rejection> {
     for ((ahead, cluster), (behind, supported)) in [(one, other), (other, one)] {
         let (level, newest) = (*cluster.start(), *supported.end());
         let text = if level > newest {
@@ -166,7 +178,7 @@ fn check_levels(one: (BrokerId, &Levels), other: (BrokerId, &Levels)) -> Result<
                 "the cluster of broker {ahead} has feature level {level}, broker {behind} supports at most \
                  {newest}: install the version of broker {ahead} on it"
             )
-        } else if newest < LEVEL_MIN {
+        } else if newest < oldest {
             format!(
                 "broker {behind} runs a version before {OLDEST_RELEASE}: go back on broker {ahead} and upgrade all \
                  to {OLDEST_RELEASE} first; or stop all brokers and start each with the version of broker {ahead}, \
@@ -201,7 +213,8 @@ mod tests {
             name: format!("b{me}"),
             storage: StorageId::new(u128::from(me)),
             starts: StartHistory::new(1, vec![1]).unwrap(),
-            feature_levels: 9..=10,
+            feature_levels: 10..=11,
+            oldest_level: 10,
             members: Vec::new(),
             addresses: BTreeMap::new(),
             timings: Timings::default(),
@@ -212,7 +225,7 @@ mod tests {
         let expects = BrokerId::new(expects);
         hello(
             &config(2, cluster),
-            &(9..=10),
+            &(10..=11),
             expects,
             PeerPurpose::RAFT,
             HybridTime::new(0),
@@ -220,7 +233,7 @@ mod tests {
     }
 
     fn code(hello: &PeerHello) -> Option<ErrorCode> {
-        check(&config(1, "prod"), &(9..=10), hello)
+        check(&config(1, "prod"), &(10..=11), hello)
             .err()
             .map(|rejection| rejection.code)
     }
@@ -274,7 +287,7 @@ mod tests {
     fn ack_lists_only_frame_kinds_that_both_brokers_know() {
         let mut hello = greeting("prod", 1);
         hello.kinds = Bounded::clipped([(Kind::ENVELOPE, 7), (Kind::GREASE, 1)]);
-        let ack = ack(&config(1, "prod"), &(9..=10), &hello, HybridTime::new(0));
+        let ack = ack(&config(1, "prod"), &(10..=11), &hello, HybridTime::new(0));
         assert_eq!(ack.kinds.into_vec(), [(Kind::ENVELOPE, 1)]);
     }
 
@@ -291,20 +304,23 @@ mod tests {
 
     #[test]
     fn broker_of_the_last_release_is_accepted_until_the_level_rises() {
-        assert_eq!(refusal(&(9..=10), 9), None);
-        let text = refusal(&(10..=10), 9).unwrap();
-        let help = "broker 2 supports at most 9: install the version of broker 1 on it";
+        assert_eq!(refusal(&(10..=11), 10), None);
+        let text = refusal(&(11..=11), 10).unwrap();
+        let help = "broker 2 supports at most 10: install the version of broker 1 on it";
         assert!(text.ends_with(help), "{text}");
     }
 
     #[test]
     fn older_broker_is_refused_with_both_ways_to_upgrade() {
-        for newest in 1..LEVEL_MIN {
-            let text = refusal(&(newest..=10), newest).unwrap();
-            assert!(text.starts_with("broker 2 runs a version before 0.9: go back on broker 1"));
-            assert!(text.contains("to 0.9 first; or stop all brokers"), "{text}");
+        for newest in 1..10 {
+            let text = refusal(&(newest..=11), newest).unwrap();
+            assert!(text.starts_with("broker 2 runs a version before 0.10: go back on broker 1"));
+            assert!(
+                text.contains("to 0.10 first; or stop all brokers"),
+                "{text}"
+            );
 
-            let raised = refusal(&(9..=10), newest).unwrap();
+            let raised = refusal(&(10..=11), newest).unwrap();
             assert!(
                 raised.ends_with("install the version of broker 1 on it"),
                 "{raised}"

@@ -48,6 +48,8 @@ pub struct Config {
     /// The feature level of the cluster, as far as it is known, and the newest one that this broker
     /// supports.
     pub feature_levels: RangeInclusive<u16>,
+    /// A broker that does not support this level is refused.
+    pub oldest_level: u16,
     /// The initial members; this broker may be among them.
     pub members: Vec<Member>,
     /// The addresses in this broker's configuration, by broker. A member that does not answer at

@@ -13,7 +13,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_net::clients::ListedConnection;
 use quorate_net::memory::Purpose;
-use quorate_protocol::internal::levels::PUBLISHER_LEVEL;
 use quorate_protocol::{
     Access, ConsumerGroupId, Copied, CopyState, CopyStateParams, CopyStep, Credit, ErrorCode, Kind,
     Message, Permission, PositionPiece, PositionPieces, RecordBatch, StreamAccept, StreamOpen,
@@ -187,9 +186,6 @@ impl CopyStream<'_> {
             Kind::COPY_BATCH => {
                 let batch = RecordBatch::parse(frame.body.freeze());
                 let batch = batch.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
-                if batch.publisher().is_some() {
-                    self.session.require_feature_level(PUBLISHER_LEVEL).await?;
-                }
                 published = Some((u64::from(batch.record_count()), batch.len() as u64));
                 CopyEntry::of_batch(batch, self.partition.spec().topic)
             }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::TAKEOVER_LEVEL;
 use quorate_protocol::{
     Credit, ErrorCode, Permission, Start, StreamAccept, StreamOpen, TakeoverParams,
 };
@@ -24,7 +23,6 @@ pub(super) async fn serve(
         return Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail).into());
     }
     session.check_producer(takeover.producer).await?;
-    session.require_feature_level(TAKEOVER_LEVEL).await?;
 
     // An epoch that the partition has already is answered without a new entry, so a majority must
     // confirm that no other leader knows a higher one.

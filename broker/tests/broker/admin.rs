@@ -202,6 +202,6 @@ async fn ping_is_answered() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
     client.control.send(&Ping { nonce: 42 }).await;
-    let pong: Pong = client.control.expect().await;
+    let pong: Pong = client.control.skip_to().await;
     assert_eq!(pong.nonce, 42);
 }

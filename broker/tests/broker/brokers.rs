@@ -81,7 +81,8 @@ impl Brokers {
         gate
     }
 
-    /// Sets the newest feature level that a broker supports, from its next start on.
+    /// Sets the newest feature level that a broker supports, from its next start on. Such a broker
+    /// also runs at the level before this version's newest one.
     pub(crate) fn set_newest_level(&mut self, id: u16, level: u16) {
         self.levels.insert(id, level);
     }
@@ -149,6 +150,10 @@ impl Brokers {
         let usual_clock: Arc<dyn Clock> = Arc::new(ShortIntervals::default());
         let environment = |machine: Environment| Environment {
             clock: self.clocks.get(&id).unwrap_or(&usual_clock).clone(),
+            oldest_level: match self.levels.get(&id) {
+                Some(_) => machine.newest_level - 1,
+                None => machine.oldest_level,
+            },
             newest_level: *self.levels.get(&id).unwrap_or(&machine.newest_level),
             storage: match self.gates.get(&id) {
                 Some(gate) => gate.wrap(machine.storage.clone()),

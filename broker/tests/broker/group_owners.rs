@@ -210,23 +210,6 @@ async fn one_of_two_applications_that_start_together_gets_the_group() {
 }
 
 #[quorate_tests::test]
-async fn group_from_before_the_upgrade_stays_shared() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, 9);
-    let mut shop = Shop::start(brokers, 1).await;
-    let billing = shop.client("billing").await;
-    join(&billing, "orders").await.unwrap().close().await;
-
-    shop.brokers.set_newest_level(1, 10);
-    shop.restart().await;
-    shop.admin.admin().finalize().await.unwrap();
-
-    let page = shop.client("web/ann").await;
-    join(&page, "orders").await.unwrap().close().await;
-    assert_changes_all(&shop.client("third").await).await;
-}
-
-#[quorate_tests::test]
 async fn open_cluster_remembers_who_has_used_the_group_of_another() {
     let brokers = Brokers::new(1);
     let runs = brokers.start_cluster(1).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::admin::GroupPartition;
 use quorate::{BatchReport, Client, End, ErrorCode, Message, MessageRef, ReportSink, Start};
-use quorate_protocol::{LEVEL_MIN, MessageId, OLDER_KEYS_MAX, partition_of_key};
+use quorate_protocol::{MessageId, OLDER_KEYS_MAX, partition_of_key};
 use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
@@ -309,29 +309,4 @@ async fn thousands_of_delayed_keys_refuse_the_change_unless_it_is_forced() {
     assert_refused(&client, "group key has 4096 delayed jobs in partition 0").await;
     let change = client.admin().alter_topic("jobs").partitions(2);
     assert_eq!(change.force().await.unwrap().partitions, 2);
-}
-
-#[quorate_tests::test]
-async fn unfinished_upgrade_refuses_the_change_beside_ids_or_an_ordered_backlog() {
-    let mut brokers = Brokers::new(1);
-    brokers.set_newest_level(1, LEVEL_MIN);
-    let runs = brokers.start_cluster(1).await;
-    let client = brokers.application(&runs).await;
-    client.admin().create_topic("jobs").await.unwrap();
-    publish(
-        &client,
-        [Message::new("x").id(MessageId::new(1))].into_iter(),
-    )
-    .await;
-    assert_refused(&client, "it has message ids").await;
-
-    let forget = client.admin().alter_topic("jobs");
-    forget.dedup_window(Duration::ZERO).await.unwrap();
-    let mut group = member(&client, "partition").await.unwrap();
-    let record = next(&mut group).await;
-    assert_refused(&client, "group partition lags by 1 record").await;
-
-    record.ack();
-    group.commit().await.unwrap();
-    grow(&client, 2).await;
 }

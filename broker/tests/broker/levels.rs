@@ -4,27 +4,27 @@ use std::collections::BTreeMap;
 
 use quorate_broker::InitMode;
 use quorate_protocol::{
-    AlterTopic, Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind,
-    ClusterChanged, ClusterStatus, ErrorCode, FEATURE_LEVELS, LEVEL_MIN, Op, PartitionId, Text,
-    TopicSettings,
+    Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind, ClusterChanged,
+    ClusterStatus, ErrorCode, FEATURE_LEVELS, Op, PartitionId, Text,
 };
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::client::{Client, create};
+use crate::client::Client;
 
 const NEWEST: u16 = *FEATURE_LEVELS.end();
+const OLDER: u16 = NEWEST - 1;
 
-/// Three brokers, each of the last release or of this version.
+/// Three brokers, each with the newest feature level or with the one before.
 struct Upgrade {
     brokers: Brokers,
     runs: BTreeMap<u16, BrokerRun>,
 }
 
 impl Upgrade {
-    /// Starts a cluster of the last release.
+    /// Starts a cluster at the older level.
     async fn start() -> Self {
         let mut brokers = Brokers::new(3);
-        (1..=3).for_each(|id| brokers.set_newest_level(id, LEVEL_MIN));
+        (1..=3).for_each(|id| brokers.set_newest_level(id, OLDER));
         let runs = (1..).zip(brokers.start_cluster(3).await).collect();
         Self { brokers, runs }
     }
@@ -72,28 +72,6 @@ async fn finalize(client: &mut Client) -> Result<bool, (ErrorCode, String)> {
 }
 
 #[quorate_tests::test]
-async fn publishers_are_stored_only_after_the_upgrade_is_finalized() {
-    let upgrade = Upgrade::start().await;
-    let mut client = upgrade.client(1).await;
-    client.create_topic("orders").await;
-    let change = AlterTopic {
-        name: Text::clipped("orders"),
-        changes: Bounded::clipped([(Text::clipped("store_publisher"), Text::clipped("true"))]),
-        dry_run: false,
-    };
-    let creation = create("readings", 1, TopicSettings::default());
-
-    let replies = [
-        client.request(Op::ALTER_TOPIC, &change).await,
-        client.request(Op::CREATE_PUBLISHER_TOPIC, &creation).await,
-    ];
-
-    for reply in replies {
-        assert_eq!(reply.code, ErrorCode::FEATURE_NOT_FINALIZED);
-    }
-}
-
-#[quorate_tests::test]
 async fn upgrade_can_be_undone_until_it_is_finalized() {
     let mut upgrade = Upgrade::start().await;
     let mut client = upgrade.client(1).await;
@@ -106,10 +84,10 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
     assert_eq!(code, ErrorCode::PRECONDITION_FAILED);
     assert!(text.starts_with("broker 3 (broker-3) supports"), "{text}");
 
-    upgrade.restart(1, LEVEL_MIN).await.unwrap();
+    upgrade.restart(1, OLDER).await.unwrap();
     let mut client = upgrade.client(1).await;
     let status = status_when(&mut client, all_up).await;
-    assert_eq!(status.feature_level, LEVEL_MIN);
+    assert_eq!(status.feature_level, OLDER);
     assert_eq!(client.topic_id("orders").await, topic);
 
     for id in [1, 3] {
@@ -128,9 +106,8 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
         std::fs::read_to_string(&file).is_ok_and(is_stored)
     })
     .await;
-    let refused = upgrade.restart(1, LEVEL_MIN).await.unwrap_err();
-    let cause =
-        format!("has feature level {NEWEST}, but this version supports at most {LEVEL_MIN}");
+    let refused = upgrade.restart(1, OLDER).await.unwrap_err();
+    let cause = format!("has feature level {NEWEST}, but this version supports at most {OLDER}");
     assert!(refused.contains(&cause), "{refused}");
     upgrade.runs.into_values().for_each(BrokerRun::kill);
 }
@@ -140,10 +117,7 @@ async fn cluster_without_topics_finalizes_its_upgrade_itself() {
     let mut upgrade = Upgrade::start().await;
     for id in 1..=3 {
         let mut client = upgrade.client(id).await;
-        assert_eq!(
-            status_when(&mut client, all_up).await.feature_level,
-            LEVEL_MIN
-        );
+        assert_eq!(status_when(&mut client, all_up).await.feature_level, OLDER);
         upgrade.restart(id, NEWEST).await.unwrap();
     }
     let mut client = upgrade.client(1).await;

@@ -1,11 +1,11 @@
-//! Topics whose records name their publisher. The raw client has the features of version 0.9.
+//! Topics whose records name their publisher.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use quorate::{Client, Message, Record, Start};
 use quorate_certs::Role;
-use quorate_protocol::{AckLevel, DraftBatch, End, ErrorCode, Nack};
+use quorate_protocol::{AckLevel, DraftBatch, ErrorCode, Nack};
 use quorate_tests::client_builder;
 
 use crate::world::{Site, broker_and_client, connect};
@@ -108,22 +108,6 @@ async fn retry_is_a_duplicate_although_the_setting_has_changed() {
     }
     let found = records(&admin, "readings", 2).await;
     assert!(found[0].publisher.is_none() && found[1].publisher.is_some());
-}
-
-#[quorate_tests::test]
-async fn client_of_the_last_release_publishes_and_is_refused_as_a_reader() {
-    let site = Site::new();
-    let (broker, mut raw) = broker_and_client(&site).await;
-    create(&connect(&site, broker.client_address()).await, "named").await;
-    let topic = raw.topic_id("named").await;
-    raw.producer(topic).await.publish(&["a"]).await;
-
-    let earliest = quorate_protocol::Start::Earliest;
-    let mut subscriber = raw.subscribe(topic, earliest, 1 << 20).await;
-
-    let end: End = subscriber.pipe.skip_to().await;
-    assert_eq!(end.code, ErrorCode::INVALID_ARGUMENT);
-    assert!(end.detail.as_str().contains("upgrade it to version 0.10"));
 }
 
 #[quorate_tests::test]

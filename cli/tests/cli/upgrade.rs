@@ -10,6 +10,7 @@ use crate::process::{CommandOutput, Home};
 async fn finalize_at(newest_level: u16) -> CommandOutput {
     let single = SingleBroker::of_cluster("prod");
     let environment = Environment {
+        oldest_level: newest_level,
         newest_level,
         ..single.environment()
     };

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, stream};
 use quorate::Client;
 use quorate::copy::{Inventory, PartitionState, TopicDefinition};
-use quorate_protocol::internal::levels::BOUNDARY_LEVEL;
 use quorate_protocol::{Bounded, Growths, TopicId};
 
 use crate::clock;
@@ -60,10 +59,7 @@ impl SourceCluster {
         let groups = self.client.copies().groups().await?.into_iter();
         let groups = groups.map(GroupPoint::from);
         let cut_positions = cut_positions(&definitions, &positions);
-        let mut grown = BTreeMap::new();
-        if inventory.feature_level >= BOUNDARY_LEVEL {
-            grown = self.client.copies().growths().await?;
-        }
+        let mut grown = self.client.copies().growths().await?;
         let topics = definitions.into_iter().map(|topic| {
             // The topic may have grown again since the inventory.
             let growths = grown.remove(&topic.id).unwrap_or_default();

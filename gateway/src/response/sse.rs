@@ -91,7 +91,7 @@ pub(crate) async fn send_failure(sender: &mpsc::Sender<Bytes>, problem: &Problem
 }
 
 /// Writes the last events of a stream that failed: the same problem as `failed` and as `error`.
-/// Version 0.1.0 had only `error`, which browsers also pass to the handler of broken connections.
+/// Browsers also pass `error` to the handler of broken connections.
 pub(crate) fn write_failure(out: &mut Vec<u8>, problem: &Problem) {
     if problem.is_retryable() {
         let wait = problem.retry_after().unwrap_or_default();

@@ -63,8 +63,7 @@ impl ETagList {
         self.is_any() || self.0.iter().any(|entry| strong(entry) == tag)
     }
 
-    /// The comparison of `If-Match`. An offset alone, which is the ETag of version 0.2, matches
-    /// too.
+    /// The comparison of `If-Match`. An offset alone matches too.
     pub(super) fn matches(&self, tag: ETag) -> bool {
         let forms = [tag.to_string(), format!("\"{}\"", tag.offset)];
         self.is_any() || self.0.iter().any(|entry| forms.contains(entry))

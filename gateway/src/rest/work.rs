@@ -48,7 +48,7 @@ pub(super) fn routes() -> Routes {
         )
         .post(
             "/v1/groups/{name}/settle",
-            Guard::request(rpc::ANSWER_LEASES),
+            Guard::request(rpc::ANSWER_DELIVERIES),
             settle,
         )
 }

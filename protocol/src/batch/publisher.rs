@@ -8,7 +8,6 @@ use bytes::BytesMut;
 
 use crate::batch::layout;
 use crate::batch::layout::{BROKER_HEADER_LEN, BatchError};
-use crate::batch::record_batch::RecordBatch;
 
 /// Maximum length of a publisher's name in bytes.
 const NAME_BYTES_MAX: usize = 256;
@@ -56,21 +55,6 @@ pub(super) fn check(batch: &[u8]) -> Result<(), BatchError> {
     }
 }
 
-impl RecordBatch {
-    /// Whether these bytes are consecutive batches of which one has a publisher, by their headers.
-    /// No checksum confirms it.
-    #[must_use]
-    pub fn unchecked_has_publisher(mut batches: &[u8]) -> bool {
-        while let Ok(len) = layout::whole_len(batches) {
-            if name_len(batches) > 0 {
-                return true;
-            }
-            batches = batches.split_at(len).1;
-        }
-        false
-    }
-}
-
 /// Appends a publisher to a batch that has none. The caller writes the checksums.
 pub(super) fn append(batch: &mut BytesMut, sent_crc: u32, name: &str) {
     assert!(
@@ -93,8 +77,8 @@ mod tests {
     use super::*;
     use crate::batch::layout::BATCH_BYTES_MAX;
     use crate::batch::{
-        BatchBuilder, BatchIdentity, DraftBatch, RecordDraft, RecordRun, RunPosition, Stamp,
-        records,
+        BatchBuilder, BatchIdentity, DraftBatch, RecordBatch, RecordDraft, RecordRun, RunPosition,
+        Stamp, records,
     };
     use crate::ids::{GroupId, HybridTime, MessageId, Offset, Term};
 

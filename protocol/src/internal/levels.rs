@@ -52,11 +52,5 @@ pub const HISTORY_EVICTION_LEVEL: u16 = 6;
 
 // Level 10: version 0.10
 
-/// A new consumer group belongs to the application that has created it.
-pub const GROUP_OWNERS_LEVEL: u16 = 10;
-/// A partition stores the epoch of a named producer before its first batch.
-pub const TAKEOVER_LEVEL: u16 = 10;
-/// Batches with their publisher, and the setting `store_publisher`.
-pub const PUBLISHER_LEVEL: u16 = 10;
 /// Boundaries, in the metadata and in the logs of a topic that gets more partitions.
 pub const BOUNDARY_LEVEL: u16 = 10;

@@ -57,7 +57,7 @@ operations! {
         /// Create a consumer group, or change its settings.
         SET_GROUP = 28: SetGroup(group_admin::SetGroup) -> group_admin::GroupSet,
             Change, ManageGroup, "group.alter", |r| Resource::group(&r.name);
-        /// Answers for records of a work queue, and leases that outlast their member.
+        /// As `ANSWER_DELIVERIES`, without numbers and worker. Only clients of 0.10 send it.
         ANSWER_LEASES = 30: AnswerLeases(leases::AnswerLeases) -> leases::LeasesAnswered,
             Write, Subscribe, "settle_loans", |r| receipts(r);
         /// The topics, which of their partitions the broker leads, and whether a consumer group has
@@ -84,7 +84,7 @@ operations! {
         /// numbers of running and delayed records.
         DESCRIBE_GROUP_WORK = 35: DescribeGroupWork(group_admin::DescribeGroup) -> group_admin::GroupWork,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
-        /// The members of a consumer group, in pages.
+        /// As `LIST_MEMBER_PROCESSES`, without the processes. Only clients of 0.10 send it.
         LIST_GROUP_MEMBERS = 36: ListGroupMembers(group_admin::ListGroupMembers) -> group_admin::GroupMembers,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
         /// The consumer groups, as far as the broker leads partitions that they consume. The page
@@ -208,7 +208,7 @@ operations! {
         /// Count an unfinished record as done, in a partition that the broker leads.
         FINISH_JOB = 152: FinishJob(jobs::ChangeJob) -> jobs::JobChanged,
             Change, ManageGroup, "group.done", |r| Resource::group(&r.name).in_topic(&r.at.topic);
-        /// As `LIST_GROUP_MEMBERS`, with the name, client id and address of each member.
+        /// The members of a consumer group with their names, client ids and addresses, in pages.
         LIST_MEMBER_PROCESSES = 153: ListMemberProcesses(group_admin::ListGroupMembers) -> jobs::MemberProcesses,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
         /// Reset a consumer group, and count the records that change.
@@ -217,7 +217,7 @@ operations! {
         /// Deliver records of a consumer group again, and keep the state of all earlier ones.
         REPLAY_GROUP = 155: ReplayGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
             Change, ManageGroup, "group.replay", |r| Resource::group(&r.name).in_topic(&r.topic);
-        /// As `ANSWER_LEASES`, for several deliveries, and with the worker that gets the leases.
+        /// Answers for records of a work queue, and leases that outlast their member.
         ANSWER_DELIVERIES = 156: AnswerDeliveries(deliveries::AnswerDeliveries) -> deliveries::DeliveriesAnswered,
             Write, Subscribe, "settle_loans", |r| receipts(&r.leases);
         /// Give the members of a consumer group no further records.

@@ -4,9 +4,7 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_protocol::{
-    AlterTopic as AlterTopicBody, Bounded, GrownTopics, Text, TopicAltered, rpc,
-};
+use quorate_protocol::{AlterTopic as AlterTopicBody, Bounded, Text, TopicAltered, rpc};
 
 use crate::admin::{Admin, LostAnswer, Repeat, malformed, valid};
 use crate::config::TopicSettings;
@@ -130,7 +128,7 @@ impl AlterTopic {
     }
 
     /// Adds partitions even where that is refused: while a queue in key order has thousands of
-    /// delayed jobs, or before the upgrade of the cluster is finalized.
+    /// delayed jobs.
     pub fn force(mut self) -> Self {
         self.force = true;
         self
@@ -143,17 +141,13 @@ impl AlterTopic {
             ..request.clone()
         };
         let admin = &self.admin;
-        let (planned, fields): (TopicAltered, _) =
-            admin.ask_with_fields(rpc::ALTER_TOPIC, &dry_run).await?;
+        let planned: TopicAltered = admin.ask(rpc::ALTER_TOPIC, &dry_run).await?;
         let present = admin.handle.core.topic_now(&self.name, false).await?;
         if planned.partitions as usize <= present.partitions.len() {
             return Ok(());
         }
 
-        let has_boundaries = fields.get::<GrownTopics>().map_err(malformed)?.is_some();
-        admin
-            .check_added_partitions(&self.name, &present.settings, has_boundaries)
-            .await
+        admin.check_added_partitions(&self.name).await
     }
 
     async fn alter(self) -> Result<AlteredTopic> {
@@ -168,14 +162,6 @@ impl AlterTopic {
         if changes.len() > CHANGES_MAX {
             let message = format!("more than {CHANGES_MAX} changes of a topic in one request");
             return Err(Error::invalid(message));
-        }
-
-        if self
-            .changes
-            .iter()
-            .any(|(name, _)| name == "store_publisher")
-        {
-            self.admin.handle.core.check_stores_publishers().await?;
         }
 
         let request = AlterTopicBody {

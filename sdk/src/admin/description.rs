@@ -85,8 +85,7 @@ pub struct PartitionDescription {
 pub struct Cluster {
     /// The cluster's name.
     pub name: String,
-    /// Its id, which distinguishes it from other clusters of that name. `None` only from a broker
-    /// of 0.9 whose upgrade was never finalized.
+    /// Its id, which distinguishes it from other clusters of that name. Every cluster has one.
     pub id: Option<ClusterId>,
     /// The identity of this client in the cluster.
     pub principal: String,

@@ -176,7 +176,7 @@ impl ResetGroup {
         }
 
         let mut grown = Vec::new();
-        if !self.dry_run && links.iter().all(|link| link.knows_boundaries) {
+        if !self.dry_run {
             grown = admin.grown_topics().await?;
         }
 

@@ -1,21 +1,16 @@
-//! Refuses to add partitions where that would break the order of keys or the window of ids, or
-//! would stop a work queue. `protocol/src/boundaries.rs` has the rule.
+//! Refuses to add partitions where that would stop a work queue, and finds the records that a group
+//! waits for. `protocol/src/boundaries.rs` has the rule.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     ErrorCode, GrownTopic, Growths, ListTopicPage, OLDER_KEYS_MAX, Offset, Outcome, PartitionId,
-    TopicSettings, rpc,
+    rpc,
 };
 
 use crate::admin::{Admin, GroupDescription};
-use crate::config::ReadOptions;
 use crate::error::{Error, Result};
-use crate::position::Start;
-use crate::reader::Read;
 
 /// The other keys of a parent are left for its running and failing jobs.
 const DELAYED_JOBS_MAX: u64 = OLDER_KEYS_MAX as u64 / 2;
@@ -52,42 +47,20 @@ impl Admin {
         }
     }
 
-    /// `has_boundaries`: the cluster has the feature level for them.
-    pub(super) async fn check_added_partitions(
-        &self,
-        topic: &str,
-        settings: &TopicSettings,
-        has_boundaries: bool,
-    ) -> Result<()> {
+    pub(super) async fn check_added_partitions(&self, topic: &str) -> Result<()> {
         let groups = match self.groups_of(topic).await {
-            // Then only a delay is at stake, which must not keep the topic's owner from growing it.
-            Err(error) if has_boundaries && error.code() == ErrorCode::AUTHORIZATION_FAILED => {
-                return Ok(());
-            }
+            // Only a delay is at stake, which must not keep the topic's owner from growing it.
+            Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Ok(()),
             groups => groups?,
         };
-
-        let (problem, remedy) = if has_boundaries {
-            let problem = groups.iter().find_map(|group| delayed_jobs(group, topic));
-            (problem, "wait until they have run")
-        } else {
-            let problem = match groups.iter().find_map(|group| ordered_lag(group, topic)) {
-                None => self.recent_ids(topic, settings).await?,
-                found => found,
-            };
-            (
-                problem,
-                "finish the upgrade with `quorate cluster finalize`",
-            )
-        };
-        let Some(problem) = problem else {
+        let Some(problem) = groups.iter().find_map(|group| delayed_jobs(group, topic)) else {
             return Ok(());
         };
 
         let message = format!("{topic} cannot get more partitions now: {problem}");
         Err(Error::new(ErrorCode::PRECONDITION_FAILED, message)
             .with_outcome(Outcome::NotApplied)
-            .with_help(format!("{remedy}, or use `quorate topic set --force`")))
+            .with_help("wait until they have run, or use `quorate topic set --force`"))
     }
 
     /// The groups that lag somewhere and have consumed this topic.
@@ -106,39 +79,11 @@ impl Admin {
         }
         Ok(groups)
     }
-
-    /// Looks at one page of the records in the window of ids.
-    async fn recent_ids(&self, topic: &str, settings: &TopicSettings) -> Result<Option<String>> {
-        if settings.dedup_window_ms == 0 || settings.dedup_ids_max == 0 {
-            return Ok(None);
-        }
-        let window = Duration::from_millis(settings.dedup_window_ms);
-        let read = Read::with_options(&self.handle, topic, ReadOptions::default());
-        let page = read.from(Start::Ago(window)).await?;
-
-        let verb = match page.records.iter().any(|record| record.id.is_some()) {
-            true => "has",
-            false if page.next.is_some() => "may have",
-            false => return Ok(None),
-        };
-        Ok(Some(format!(
-            "it {verb} message ids from the last {window:?}, and a repeated one would be stored twice"
-        )))
-    }
 }
 
 fn order(group: &GroupDescription) -> &str {
     let order = group.settings.get("order");
     order.map_or("partition", String::as_str)
-}
-
-fn ordered_lag(group: &GroupDescription, topic: &str) -> Option<String> {
-    let in_topic = group.partitions.iter().filter(|at| at.topic == topic);
-    let lag: u64 = in_topic.map(|at| at.lag).sum();
-    (lag > 0 && order(group) != "none").then(|| {
-        let (name, records) = (&group.name, counted(lag, "record"));
-        format!("group {name} lags by {records}, which newer ones of their keys could overtake")
-    })
 }
 
 fn delayed_jobs(group: &GroupDescription, topic: &str) -> Option<String> {

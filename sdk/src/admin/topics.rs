@@ -219,7 +219,6 @@ impl CreateTopic {
             check_with: how_to_check(&self.name),
         };
         let op = if request.settings.store_publisher {
-            self.admin.handle.core.check_stores_publishers().await?;
             rpc::CREATE_PUBLISHER_TOPIC
         } else {
             rpc::CREATE_TOPIC

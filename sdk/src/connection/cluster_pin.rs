@@ -68,8 +68,7 @@ impl ClusterPin {
         };
         let (code, has) = match found {
             Some(found) => (ErrorCode::WRONG_CLUSTER, format!("the id {found}")),
-            // For a moment after `cluster finalize` this is a broker of the right cluster, so it is
-            // tried again.
+            // A broker without an id may still belong to the right cluster, so it is tried again.
             None => (ErrorCode::CONNECT, "no id".to_owned()),
         };
         let message = format!(

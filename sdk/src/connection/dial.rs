@@ -8,9 +8,9 @@ use futures_util::TryFutureExt;
 use quorate_net::connecting::while_receiving;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
-    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_PUBLISHERS, FEATURE_TIME, Hello, HelloAck, HelloReject, InstanceId,
-    Kind, Limits, Message, OLDEST_RELEASE, PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
+    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
+    Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, Message, OLDEST_RELEASE,
+    PROTOCOL_VERSION, REQUIRED_FEATURES, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -460,12 +460,7 @@ impl Dialer {
         Hello {
             min_version: PROTOCOL_VERSION,
             max_version: PROTOCOL_VERSION,
-            features: REQUIRED_FEATURES
-                | FEATURE_CLUSTER_ID
-                | FEATURE_PUBLISHERS
-                | FEATURE_TIME
-                | FEATURE_BOUNDARIES
-                | renewal,
+            features: REQUIRED_FEATURES | FEATURE_CLUSTER_ID | renewal,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,

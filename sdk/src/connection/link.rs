@@ -9,9 +9,8 @@ use parking_lot::Mutex;
 use quinn::VarInt;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Blob, Body, BrokerId, ErrorCode, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES, FEATURE_PUBLISHERS,
-    ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject,
-    Text,
+    Blob, Body, BrokerId, ErrorCode, FEATURE_CERTIFICATES, ForCaller, HelloAck, Kind, Limits, Op,
+    Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, Text,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -59,10 +58,6 @@ pub(crate) struct Link {
     clock: Clock,
     /// Whether the broker renews certificates.
     pub(crate) renews_certificates: bool,
-    /// Whether the broker has the topic setting `store_publisher`.
-    pub(crate) stores_publishers: bool,
-    /// Whether a Publish frame may state the number of partitions.
-    pub(crate) knows_boundaries: bool,
     executor: ClientRuntime,
     pub(super) congested: CongestedTime,
     limits: Limits,
@@ -101,8 +96,6 @@ pub(crate) struct Stream {
     pub(crate) rtt: Duration,
     /// The shortest one until then: that of the network, without time in queues.
     pub(crate) rtt_min: Duration,
-    /// See [`Link::knows_boundaries`].
-    pub(crate) knows_boundaries: bool,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -197,8 +190,6 @@ impl Link {
             expiring: CancellationToken::new(),
             clock: executor.start_clock(None),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
-            knows_boundaries: ack.features & FEATURE_BOUNDARIES != 0,
-            stores_publishers: ack.features & FEATURE_PUBLISHERS != 0,
             executor,
             congested,
             limits: established(ack),
@@ -403,7 +394,6 @@ impl Link {
                 name: Arc::clone(&self.name),
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
-                knows_boundaries: self.knows_boundaries,
                 _slot: slot,
             }))),
             Kind::STREAM_REJECT => {

@@ -1,7 +1,6 @@
 //! Applies the subscription's filter to received records.
 //!
-//! Brokers that support filters send few records that do not match. Older brokers send every
-//! record.
+//! A broker filters first, but still sends a few records that do not match.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate_protocol::internal::levels::GROUP_OWNERS_LEVEL;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
-    GroupOwner, GroupOwners, GroupPauses, GroupSetting, GroupStatuses, GrownTopic, Growths,
-    ListCopies, ListDefinedGroups, ListGroups, ListedCopy, MarkCopies, Offset, PauseTimes,
-    PromoteCopy, RestoreGroup, RestoreGroupOwner, RevocationText, Rpc, Text, TopicId, TopicList,
-    TopicSettings, rpc,
+    GroupOwner, GroupOwners, GroupPauses, GroupSetting, GrownTopic, Growths, ListCopies,
+    ListDefinedGroups, ListedCopy, MarkCopies, Offset, PauseTimes, PromoteCopy, RestoreGroup,
+    RestoreGroupOwner, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, malformed, valid};
@@ -158,7 +156,7 @@ impl Copies {
         Ok(())
     }
 
-    /// The growths of the topics that have any. The cluster must have feature level 10.
+    /// The growths of the topics that have any.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -177,7 +175,7 @@ impl Copies {
     /// If this future is dropped, the change may still be made.
     ///
     /// # Errors
-    /// This client is no administrator, or the cluster has not reached feature level 10.
+    /// This client is no administrator.
     pub async fn restore_growths(&self, name: &str, id: TopicId, growths: Growths) -> Result<()> {
         let request = GrownTopic {
             name: valid(name)?.to_text(),
@@ -226,9 +224,6 @@ impl Copies {
     /// [`Admin::create_topic`].
     pub async fn create(&self, name: &str, source: &TopicDefinition) -> Result<CreatedTopic> {
         let request = creation(name, source, false)?;
-        if source.settings.store_publisher {
-            self.handle.core.check_stores_publishers().await?;
-        }
 
         let maybe_done = format!("the copy `{name}` may have been created");
         let created = self.change(rpc::CREATE_COPY, &request, maybe_done).await;
@@ -296,7 +291,6 @@ impl Copies {
     pub async fn groups(&self) -> Result<Vec<GroupDefinition>> {
         let admin = Admin::new(&self.handle);
         let mut groups: Vec<GroupDefinition> = Vec::new();
-        let mut has_all_pauses = true;
         loop {
             let after = Text::clipped(groups.last().map_or("", |last| &last.name));
             let (page, fields) = admin
@@ -304,7 +298,6 @@ impl Copies {
                 .await?;
 
             let pauses: Option<GroupPauses> = fields.get().map_err(malformed)?;
-            has_all_pauses &= pauses.is_some();
             let mut pauses = pauses.unwrap_or_default().pauses.into_iter();
             let owners: Option<GroupOwners> = fields.get().map_err(malformed)?;
             let mut owners = owners.unwrap_or_default().owners.into_iter();
@@ -314,40 +307,7 @@ impl Copies {
                 ..group.into()
             }));
             if !page.more {
-                break;
-            }
-        }
-
-        if !has_all_pauses && !groups.is_empty() {
-            let mut pauses = self.listed_pauses().await?;
-            for group in &mut groups {
-                group.pause = group.pause.or_else(|| pauses.remove(&group.name));
-            }
-        }
-        Ok(groups)
-    }
-
-    /// The pauses by group, from the only list that has them before version 0.10. It omits the
-    /// groups that this client may not describe.
-    async fn listed_pauses(&self) -> Result<BTreeMap<String, PauseTimes>> {
-        let admin = Admin::new(&self.handle);
-        let mut pauses = BTreeMap::new();
-        let mut name = Text::default();
-        loop {
-            let question = ListGroups { name };
-            let answer = admin.ask_with_fields(rpc::LIST_GROUP_PAGE, &question).await;
-            let (page, fields) = match answer {
-                Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Ok(pauses),
-                answer => answer?,
-            };
-
-            let statuses: GroupStatuses = fields.get().map_err(malformed)?.unwrap_or_default();
-            for (group, status) in page.groups.iter().zip(statuses.groups) {
-                pauses.extend(status.pause.map(|pause| (group.name.to_string(), pause)));
-            }
-            match page.groups.last() {
-                Some(last) => name = last.name.clone(),
-                None => return Ok(pauses),
+                return Ok(groups);
             }
         }
     }
@@ -394,34 +354,16 @@ impl Copies {
     /// If this future is dropped, the change may still be made.
     ///
     /// # Errors
-    /// There is no such group, or the cluster is below feature level 10.
+    /// There is no such group.
     pub async fn restore_group_owner(&self, name: &str, owner: &GroupOwner) -> Result<()> {
         let request = RestoreGroupOwner {
             name: group_name(name)?,
             owner: owner.clone().into(),
         };
-        let lost = LostAnswer {
-            maybe_done: format!("the owner of the group {name} may have been stored"),
-            check_with: "run the same command again".to_owned(),
-        };
-        let admin = Admin::new(&self.handle);
-        let answer = admin
-            .change(rpc::RESTORE_GROUP_OWNER, &request, Repeat::Allowed, &lost)
-            .await;
-        match answer {
-            // A broker of 0.9 answers with this code, because it does not know the request.
-            Err(error)
-                if error.code() == ErrorCode::INVALID_ARGUMENT
-                    && admin.cluster_status().await?.feature_level < GROUP_OWNERS_LEVEL =>
-            {
-                let message = format!(
-                    "a broker before version 0.10 cannot store the owner of the group {name}"
-                );
-                Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
-                    .with_help("upgrade the brokers, and run `quorate cluster finalize`"))
-            }
-            answer => answer.map(drop),
-        }
+        let maybe_done = format!("the owner of the group {name} may have been stored");
+        self.change(rpc::RESTORE_GROUP_OWNER, &request, maybe_done)
+            .await
+            .map(drop)
     }
 
     /// Stores a revocation of another cluster with its time, so that certificates which were issued

@@ -335,16 +335,6 @@ impl Core {
         self.tracker.wait().await;
     }
 
-    /// Refuses the setting `store_publisher` for a broker that would answer with an unknown request.
-    pub(crate) async fn check_stores_publishers(&self) -> Result<()> {
-        if self.pool.any_in_time().await?.stores_publishers {
-            return Ok(());
-        }
-        let message = "a broker before version 0.10 does not have the setting store_publisher";
-        Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
-            .with_help("upgrade the brokers, and run `quorate cluster finalize`"))
-    }
-
     /// The topic, from the topology or from a broker. With `create`, which only producers set, a
     /// missing topic is created if the cluster is configured to do so, and a `TopicCreated` event
     /// is published.

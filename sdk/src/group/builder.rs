@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, ErrorCode, InitProducer, ListGroupMembers, MemberId, MemberWorker, MessageId,
-    ProducerEpoch, Text, TopicPatterns, WorkerResumed, delivery_id, delivery_number,
-    is_delivery_of, rpc,
+    Bounded, ErrorCode, InitProducer, MemberId, MemberWorker, MessageId, ProducerEpoch,
+    SurveyGroup, Text, TopicPatterns, WorkerResumed, delivery_id, delivery_number, is_delivery_of,
+    rpc,
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -203,14 +203,16 @@ impl JoinGroup {
     /// There is no such group, or the request has failed.
     #[doc(hidden)]
     pub async fn check_exists(&self) -> Result<()> {
-        // The page after the last member is empty.
-        let request = ListGroupMembers {
+        // A survey waits for no leader. Its page is empty, because no topic's name sorts after `~`.
+        let request = SurveyGroup {
             name: group_name(&self.name)?,
-            after: Some(MemberId::new(u128::MAX)),
+            topic: Text::default(),
+            after: Text::clipped("~"),
+            for_change: false,
         };
         self.handle
             .core
-            .ask(rpc::LIST_GROUP_MEMBERS, &request, Hedging::IfLate)
+            .ask(rpc::SURVEY_GROUP, &request, Hedging::IfLate)
             .await
             .map(drop)
     }

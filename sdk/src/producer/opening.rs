@@ -69,7 +69,7 @@ async fn open_with_batch(
     let (mut sender, receiver) = opened.inspect_err(|_| lane.window.lock().take_back_first())?;
 
     // A broker that has refused the stream also stops it. Its answer has the reason.
-    let mut pieces = publish_frame(lane, batch, link.knows_boundaries);
+    let mut pieces = publish_frame(lane, batch);
     let sent = sender.send_pieces(&mut pieces).await;
     match link.answer(slot, sender, receiver).await? {
         StreamAnswer::Accepted(stream) => {

@@ -33,7 +33,6 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
         mut receiver,
         broker,
         rtt_min,
-        knows_boundaries,
         ..
     } = stream;
     let core = &lane.context.core;
@@ -54,7 +53,7 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
         // The writer follows the reader, so it sees `has_acks` without another poll of the task.
         biased;
         ended = reading.run() => Err(ended),
-        written = write(lane, &mut sender, broker, knows_boundaries, &has_acks) => written.map_err(Rejected::from),
+        written = write(lane, &mut sender, broker, &has_acks) => written.map_err(Rejected::from),
         leader = gated(moved) => {
             // A batch that the old leader still acknowledges need not be sent to the new one.
             let late_acks = timeout(LATE_ACKS_WAIT, reading.finish());
@@ -73,7 +72,6 @@ async fn write(
     lane: &Lane,
     sender: &mut FrameSender,
     broker: BrokerId,
-    knows_boundaries: bool,
     has_acks: &AtomicBool,
 ) -> Result<()> {
     let core = &lane.context.core;
@@ -83,7 +81,7 @@ async fn write(
         let now = core.clock.monotonic();
         match lane.next_step(now) {
             NextStep::Publish(batch) => {
-                let mut pieces = publish_frame(lane, batch, knows_boundaries);
+                let mut pieces = publish_frame(lane, batch);
                 // Other batches must expire in time even while a write is blocked.
                 while_expiring(lane, &mut stall, sender.send_pieces(&mut pieces)).await?;
                 if lane.context.level == AckLevel::None {
@@ -113,13 +111,9 @@ async fn write(
 }
 
 /// The pieces of the frame that carries a batch.
-pub(super) fn publish_frame(
-    lane: &Lane,
-    batch: OutgoingBatch,
-    knows_boundaries: bool,
-) -> [Bytes; 2] {
+pub(super) fn publish_frame(lane: &Lane, batch: OutgoingBatch) -> [Bytes; 2] {
     // At level `none` a batch succeeds when it is sent, so no boundary may refuse it.
-    let states_count = knows_boundaries && lane.context.level != AckLevel::None;
+    let states_count = lane.context.level != AckLevel::None;
     let partitions = u16::try_from(batch.partitions)
         .ok()
         .filter(|_| states_count);

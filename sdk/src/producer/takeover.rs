@@ -113,8 +113,8 @@ async fn ask_in_time(
         let mut attempts = LeaderAttempts::new(core);
         while let Err(Rejected { error, leader }) = ask(core, &mut attempts, place, params).await {
             match error.code() {
-                // Until the upgrade of the cluster has ended, the first batch fences a partition.
-                ErrorCode::FEATURE_NOT_FINALIZED | ErrorCode::INVALID_ARGUMENT => break,
+                // Until brokers of 0.10 are finalized, the first batch fences a partition.
+                ErrorCode::FEATURE_NOT_FINALIZED => break,
                 _ if error.is_retryable() => {
                     attempts.wait(place, failure.insert(error), leader).await
                 }

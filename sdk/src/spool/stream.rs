@@ -119,7 +119,7 @@ impl SpoolStream<'_> {
         let core = self.core;
         let Err(stop) = with_leader::<Infallible>(core, self.partition, async |leader| {
             let mut stream = self.open(leader).await?;
-            let stated = u16::try_from(self.spread).ok().filter(|_| stream.knows_boundaries);
+            let stated = u16::try_from(self.spread).ok();
             let Stream { sender, receiver, accept, .. } = &mut stream;
             let window = StreamWindow::new(SentBatches {
                 unanswered: VecDeque::new(),

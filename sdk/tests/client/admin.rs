@@ -171,7 +171,7 @@ async fn older_broker_is_refused_with_the_step() {
     let error = cluster.builder().await.unwrap_err();
 
     assert_eq!(error.code(), quorate::ErrorCode::UNSUPPORTED_VERSION);
-    assert!(error.to_string().contains("before 0.9"), "{error}");
+    assert!(error.to_string().contains("before 0.10"), "{error}");
     assert!(error.help().unwrap().starts_with("upgrade the brokers"));
 }
 

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate::Client;
 use quorate_broker::config::Config;
 use quorate_broker::{Environment, InitMode};
-use quorate_protocol::FEATURE_LEVELS;
+use quorate_protocol::{FEATURE_LEVELS, LEVEL_MIN};
 use quorate_tests::{BrokerRun, BrokerSettings, BrokerSockets, ClusterFiles, client_builder};
 
 use crate::alarms::machine::{Condition, Machine};
@@ -21,6 +21,7 @@ pub(super) struct Host {
     pub(super) settings: BrokerSettings,
     /// The end of the configuration file.
     pub(super) more: String,
+    pub(super) oldest_level: u16,
     pub(super) newest_level: u16,
     condition: Arc<Mutex<Condition>>,
 }
@@ -41,6 +42,7 @@ impl Lab {
                 settings: sockets.settings(),
                 sockets,
                 more: String::new(),
+                oldest_level: LEVEL_MIN,
                 newest_level: *FEATURE_LEVELS.end(),
                 condition: Arc::default(),
             }
@@ -87,6 +89,7 @@ impl Lab {
         let flags: Vec<_> = host.settings.clone().into_iter().collect();
         let config = Config::load(Some(&file), [], &flags).unwrap();
         let run = BrokerRun::begin(config, InitMode::Init, |real| Environment {
+            oldest_level: host.oldest_level,
             newest_level: host.newest_level,
             ..Machine::install(&host.condition, host.sockets.install(real))
         });

@@ -127,6 +127,7 @@ fn renew(lab: &Lab, lifetime: Duration) {
 pub(super) async fn passing_time(walk: &Walk) {
     let mut lab = Lab::of(1);
     lab.host(1).newest_level -= 1;
+    lab.host(1).oldest_level = lab.host(1).newest_level;
     renew(&lab, DAY);
     // The connection of the administrator ends with its certificate.
     let lasting = |request: &mut quorate_certs::IssueRequest| request.ttl = Some(25 * DAY);

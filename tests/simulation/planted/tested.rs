@@ -253,8 +253,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "boundary-not-awaited",
             file: "broker/src/session/consume/boundary.rs",
-            right: "if !session.knows_boundaries() {",
-            wrong: "if !session.knows_boundaries() || PLANTED {",
+            right: "stretch.partitions <= self.entered) {",
+            wrong: "stretch.partitions <= self.entered || PLANTED) {",
         },
     },
     // A job runs beside an older one of its key in another partition.

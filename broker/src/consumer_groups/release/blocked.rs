@@ -121,8 +121,7 @@ impl Blockage {
                 "group {group} has had no member for {partition} since its leader started: start one that may `delete` the topic"
             ),
             BlockageCause::UnknownGroups => format!(
-                "the groups that consume the partitions before {partition} are not known: these partitions need a leader, and an \
-                 upgrade needs `quorate cluster finalize`"
+                "the groups that consume the partitions before {partition} are not known: these partitions need a leader"
             ),
         };
         format!("group.release cannot delete {finished} finished records, because {why}")

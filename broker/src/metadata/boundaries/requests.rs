@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::BOUNDARY_LEVEL;
 use quorate_protocol::{
     Body, Bounded, ClusterChanged, ErrorCode, GrownTopic, GrownTopics, Offset, Op, PartitionId,
     Stretch, Text, TopicId,
@@ -129,7 +128,6 @@ impl Metadata {
         request: &GrownTopic,
     ) -> Result<ClusterChanged, MetadataError> {
         self.shared.proposer.catch_up().await?;
-        self.require_feature_level(BOUNDARY_LEVEL).await?;
         let topology = self.topology();
         let copy = topology.copies.get(&request.id);
         let topic = topology.topic(request.id);

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::GROUP_OWNERS_LEVEL;
 use quorate_protocol::{
     ConsumerGroupId, ErrorCode, GroupOwner, GroupSet, GroupSetting, GroupSettings, MetadataEpoch,
     SetGroup, TopicName,
@@ -94,11 +93,7 @@ impl Metadata {
             created_us: self.shared.clock.now_micros(),
             settings,
             author: Some(by.short_name()),
-            owner: if self.feature_level() >= GROUP_OWNERS_LEVEL {
-                by.as_group_owner()
-            } else {
-                GroupOwner::Shared
-            },
+            owner: by.as_group_owner(),
         });
 
         let mut topology = self.watch();
@@ -166,8 +161,6 @@ impl Metadata {
         group: &ConsumerGroup,
         owner: GroupOwner,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
-        self.require_feature_level(GROUP_OWNERS_LEVEL).await?;
-
         let command = GroupCommand::SetOwner {
             name: group.name.clone(),
             from: group.owner.clone(),

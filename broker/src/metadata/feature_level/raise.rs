@@ -4,14 +4,14 @@
 //! cannot join afterwards. A cluster without topics has no reason to roll back, so its brokers
 //! raise the level automatically.
 //!
-//! Every cluster is raised to [`LEVEL_MIN`] at its start. That needs only a majority, because the
-//! greeting refuses the brokers that do not support it.
+//! Every cluster is raised to [`LEVEL_MIN`](quorate_protocol::LEVEL_MIN) at its start. That needs
+//! only a majority, because the greeting refuses the brokers that do not support it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{BrokerId, ErrorCode, LEVEL_MIN};
+use quorate_protocol::{BrokerId, ErrorCode};
 use quorate_storage::{IoPool, Storage};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ use crate::peers::{PeerState, Reach};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks while a broker starts.
 const START_INTERVAL: Duration = Duration::from_millis(20);
-/// Backoff between attempts to reach [`LEVEL_MIN`].
+/// Backoff between attempts to reach the oldest level.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the start of a broker waits until the members of a cluster without topics are
 /// connected.
@@ -98,20 +98,23 @@ impl BrokerDirectory {
     }
 }
 
-/// Returns when this broker has applied at least [`LEVEL_MIN`]. Cancel safe.
+/// Returns when this broker has applied at least the level `oldest`. Cancel safe.
 ///
 /// # Errors
 /// The metadata group has ended.
-pub(crate) async fn raise_to_minimum(proposer: &Proposer) -> Result<(), MetadataError> {
+pub(crate) async fn raise_to_minimum(
+    proposer: &Proposer,
+    oldest: u16,
+) -> Result<(), MetadataError> {
     let mut levels = proposer.directory().applied.watch_feature_level();
-    while *levels.borrow() < LEVEL_MIN {
-        let command = Command::RaiseLevel { level: LEVEL_MIN };
+    while *levels.borrow() < oldest {
+        let command = Command::RaiseLevel { level: oldest };
         match proposer.propose(&command).await {
             Ok(_) => {}
             Err(error) if proposer.has_ended() => return Err(error),
             Err(error) => tracing::debug!(%error, "could not raise the feature level; will retry"),
         }
-        drop(timeout(RETRY_PAUSE, levels.wait_for(|level| *level >= LEVEL_MIN)).await);
+        drop(timeout(RETRY_PAUSE, levels.wait_for(|level| *level >= oldest)).await);
     }
     Ok(())
 }

@@ -10,9 +10,6 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
 
-/// How long a request that needs a higher level waits for it: another broker may have applied the
-/// change a moment earlier.
-const WAIT_TIME_MAX: Duration = Duration::from_millis(200);
 /// How long a change waits until this broker has applied it.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -29,24 +26,6 @@ impl Metadata {
         self.shared.applied.watch_feature_level()
     }
 
-    /// Checks that the cluster has at least a feature level. Cancel safe.
-    ///
-    /// # Errors
-    /// The level is lower. The error says how to raise it.
-    pub async fn require_feature_level(&self, needed: u16) -> Result<(), MetadataError> {
-        if self.reaches_level(needed, WAIT_TIME_MAX).await {
-            Ok(())
-        } else {
-            Err(MetadataError::needs_higher_level(self.feature_level()))
-        }
-    }
-
-    async fn reaches_level(&self, level: u16, limit: Duration) -> bool {
-        let mut levels = self.watch_feature_level();
-        let reached = levels.wait_for(|reached| *reached >= level);
-        matches!(timeout(limit, reached).await, Ok(Ok(_)))
-    }
-
     /// Raises the level to the newest one that this version supports, if every member does.
     pub(in crate::metadata) async fn finalize(
         &self,
@@ -59,7 +38,9 @@ impl Metadata {
         }
         if changed && !dry_run {
             self.propose(Command::RaiseLevel { level }).await?;
-            self.reaches_level(level, APPLY_TIME_MAX).await;
+            let mut levels = self.watch_feature_level();
+            let applied = levels.wait_for(|applied| *applied >= level);
+            drop(timeout(APPLY_TIME_MAX, applied).await);
         }
         let detail = if changed {
             format!(

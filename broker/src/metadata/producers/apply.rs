@@ -91,9 +91,7 @@ impl State {
 fn exhausted_error(reason: IdsExhausted) -> MetadataError {
     let detail = match reason {
         IdsExhausted::Names => "too many named producers: use fewer names, or none",
-        IdsExhausted::Blocks => {
-            "no producer ids are left: finish the upgrade with `quorate cluster finalize`"
-        }
+        IdsExhausted::Blocks => "no producer ids are left",
     };
     MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail.to_owned())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::{ByteSize, ErrorCode, GroupId, LEVEL_MIN};
+use quorate_protocol::{ByteSize, ErrorCode, GroupId};
 use quorate_storage::{LogConfig, Storage, log_exists};
 use tokio::time::timeout;
 
@@ -191,7 +191,7 @@ async fn register(config: &Config, proposer: &Proposer) -> Result<Effect, Metada
     let begun = !directory.applied.topology.borrow().brokers().is_empty();
     if directory.origin.is_initial_member && !begun {
         if config.bootstraps_closed {
-            close_new_cluster(proposer).await?;
+            close_new_cluster(proposer, config.oldest_level).await?;
         }
         let init = Command::InitCluster {
             voters: directory.origin.voters.clone(),
@@ -208,7 +208,7 @@ async fn register(config: &Config, proposer: &Proposer) -> Result<Effect, Metada
 
 /// Removes the default access rule if the cluster has no brokers yet. No broker accepts clients
 /// before it is registered, so the cluster is never open.
-async fn close_new_cluster(proposer: &Proposer) -> Result<(), MetadataError> {
+async fn close_new_cluster(proposer: &Proposer, level: u16) -> Result<(), MetadataError> {
     // After a restart, this broker may not have applied the beginning of the log yet.
     proposer.catch_up().await?;
     let topology = &proposer.directory().applied.topology;
@@ -216,9 +216,7 @@ async fn close_new_cluster(proposer: &Proposer) -> Result<(), MetadataError> {
         return Ok(());
     }
     // Level 1 does not store access rules.
-    proposer
-        .propose(&Command::RaiseLevel { level: LEVEL_MIN })
-        .await?;
+    proposer.propose(&Command::RaiseLevel { level }).await?;
     let default = AccessRules::default().rules;
     let close = Command::Access(AccessCommand {
         version: 0,

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{
     BatchBuilder, BatchIdentity, BrokerId, ByteSize, CreateTopic, DraftBatch, FEATURE_LEVELS,
-    HybridTime, MessageId, Offset, PartitionId, ProducerEpoch, ProducerId, RecordDraft, Sequence,
-    StorageId, Text, TopicCreated, TopicId, TopicSettings,
+    HybridTime, LEVEL_MIN, MessageId, Offset, PartitionId, ProducerEpoch, ProducerId, RecordDraft,
+    Sequence, StorageId, Text, TopicCreated, TopicId, TopicSettings,
 };
 use quorate_storage::Storage;
 use tokio::sync::watch;
@@ -195,6 +195,7 @@ impl TestMachine {
             },
             starts: self.starts.fetch_add(1, Ordering::Relaxed) + 1,
             feature_levels: FEATURE_LEVELS,
+            oldest_level: LEVEL_MIN,
             origin: Some(ClusterOrigin::new_cluster(BROKER, seeds)),
             seeds: Vec::new(),
             fresh,

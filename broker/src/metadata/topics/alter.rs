@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use quorate_protocol::internal::levels::PUBLISHER_LEVEL;
 use quorate_protocol::quantity::{counted, rounded_size};
 use quorate_protocol::{
     AlterTopic, Body, Bounded, ErrorCode, ExpiringRecords, MoveReason, Op, PeerExpired,
@@ -37,13 +36,6 @@ impl Metadata {
         let named = request.changes.iter();
         let change =
             TopicChange::parse(named.map(|(name, value)| (name.as_str(), value.as_str())))?;
-        if request
-            .changes
-            .iter()
-            .any(|(name, _)| name.as_str() == "store_publisher")
-        {
-            self.require_feature_level(PUBLISHER_LEVEL).await?;
-        }
         let before = self
             .topology()
             .topic_named(&name)
@@ -199,9 +191,6 @@ impl Metadata {
         if new.dedup_window_ms < old.dedup_window_ms || new.dedup_ids_max < old.dedup_ids_max {
             effects.push("forgets the message ids beyond the new limits: raising them again does not bring them back".to_owned());
         }
-        if new.store_publisher && !old.store_publisher {
-            effects.push("clients of version 0.9 can no longer read this topic".to_owned());
-        }
         let planned = after.planned_replica_count();
         let moves = after
             .partitions
@@ -277,12 +266,6 @@ impl Metadata {
 }
 
 fn describe_growth(before: &Topic, after: &Topic) -> Vec<String> {
-    if after.growing_from.is_none() {
-        let effect = "keys change partitions: until `quorate cluster finalize`, such a change keeps \
-                      neither the order of a key nor its message ids";
-        return vec![effect.to_owned()];
-    }
-
     let effect = "keys change partitions: an ordered group works off its backlog before it uses \
                   the new partitions";
     let mut effects = vec![effect.to_owned()];

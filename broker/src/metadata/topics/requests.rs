@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::PUBLISHER_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     CreateTopic, DeleteTopic, ErrorCode, StorageMode, TopicCreated, TopicDeleted, TopicId,
@@ -46,9 +45,6 @@ impl Metadata {
             && request.if_not_exists
         {
             return Ok(created(found, false));
-        }
-        if settings.store_publisher {
-            self.require_feature_level(PUBLISHER_LEVEL).await?;
         }
         validate::new_name(name.as_str())?;
         self.check_limits(&name, request)?;

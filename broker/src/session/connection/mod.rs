@@ -18,8 +18,8 @@ use quorate_net::memory::Party;
 use quorate_net::waits::ClientWaits;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, FEATURE_BOUNDARIES, FEATURE_PUBLISHERS, FEATURE_TIME, GoAway,
-    GoAwayReason, MemberProcess, ProducerId, RemoteWorker, ReplicaId, SessionId, Text,
+    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, MemberProcess, ProducerId, RemoteWorker,
+    ReplicaId, SessionId, Text,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -56,8 +56,6 @@ pub(crate) struct SessionParams {
     pub(crate) library: Box<str>,
     /// The largest batch the client accepts, in bytes.
     pub(crate) batch_bytes_max: u32,
-    /// The features that both sides have.
-    pub(crate) features: u64,
     /// When the connection ends.
     pub(crate) lifetime: Lifetime,
     /// The membership of the broker whose gateway the client is.
@@ -161,24 +159,6 @@ impl Session {
             go_away: self.go_away.clone(),
             granted: GrantedAccess::default(),
         })
-    }
-
-    /// Refuses a client that would take records with a publisher for damaged ones. `has_publisher`
-    /// says whether the client is about to get one from the topic or group `source`.
-    pub(crate) fn check_readable(
-        &self,
-        source: &str,
-        has_publisher: impl FnOnce() -> bool,
-    ) -> Result<(), Refusal> {
-        if self.params.features & FEATURE_PUBLISHERS != 0 || !has_publisher() {
-            return Ok(());
-        }
-        let detail = format!(
-            "the records of {source} name their publishers (store_publisher), which this client \
-             cannot read: upgrade it to version 0.10"
-        );
-        // After `UNSUPPORTED_VERSION`, that client would try again and again in silence.
-        Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail))
     }
 
     /// What identifies the process of a group member with this name on this connection.
@@ -494,16 +474,6 @@ impl Session {
         self.service.clock().now_micros()
     }
 
-    /// Whether the client follows the cluster's clock.
-    pub(crate) fn wants_time(&self) -> bool {
-        self.params.features & FEATURE_TIME != 0
-    }
-
-    /// Whether the client keeps the order of keys across boundaries.
-    pub(crate) fn knows_boundaries(&self) -> bool {
-        self.params.features & FEATURE_BOUNDARIES != 0
-    }
-
     /// Credit for one more stream of batches.
     pub(crate) fn lease(&self) -> CreditLease {
         let window_max = self.service.limits().producer_credit_bytes.get();
@@ -556,13 +526,6 @@ impl Session {
             return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
         }
         Ok(())
-    }
-
-    /// Refuses a stream that needs a higher feature level than the cluster has.
-    pub(crate) async fn require_feature_level(&self, needed: u16) -> Result<(), Refusal> {
-        let metadata = self.service.metadata();
-        let check = || async { Ok(metadata.require_feature_level(needed).await?) };
-        self.confirmed(check).await
     }
 }
 

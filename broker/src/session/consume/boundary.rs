@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_protocol::internal::Backoff;
-use quorate_protocol::{Boundary, Bounded, Offset, PartitionId, PassBoundary, Stretch};
+use quorate_protocol::{Boundary, Bounded, Offset, PartitionId, PassBoundary};
 
 use crate::partition::Partition;
 use crate::session::connection::Session;
@@ -16,7 +16,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_
 /// Which stretch a subscription may read.
 #[derive(Debug, Default)]
 pub(super) struct BoundaryGate {
-    /// [`Stretch::partitions`] of the last stretch that it has entered.
+    /// The number of partitions of the last stretch that it has entered.
     entered: u32,
     hold: Option<Box<Hold>>,
 }
@@ -39,9 +39,6 @@ impl BoundaryGate {
         partition: &Partition,
         from: Offset,
     ) -> Option<Offset> {
-        if !session.knows_boundaries() {
-            return Some(Stretch::WHOLE_LOG.end);
-        }
         let stretch = session.service().metadata().stretch(partition, from);
         if let Some(stretch) = stretch.filter(|stretch| stretch.partitions <= self.entered) {
             return Some(stretch.end);

@@ -9,7 +9,7 @@ use quorate_protocol::{
     Access, Announce, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode, FRAME_HEADER_LEN,
     Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind, Limits,
     MemberName, MemberProcess, MemberState, MemberWorker, Message, Offset, Permission, Ping, Pong,
-    ProducerId, RecordBatch, RemoteWorker, Settle, StreamAccept, StreamOpen, Text, WorkerResumed,
+    ProducerId, RemoteWorker, Settle, StreamAccept, StreamOpen, Text, WorkerResumed,
 };
 use tokio::sync::mpsc;
 
@@ -70,7 +70,6 @@ pub(crate) async fn serve(
         let topics = join.topics.iter();
         let grants = topics.map(|topic| session.check_stream(consume.on(topic.as_str())));
         let grants: Vec<_> = grants.collect::<Result<_, _>>()?;
-        check_readable(session, join.topics.iter().map(Text::as_str))?;
         check_new_group(session, group, &join).map(|()| grants)
     };
     let _grants = match session.confirmed(|| ready(check())).await {
@@ -108,20 +107,6 @@ pub(crate) async fn serve(
         }
         Err(refusal) => end(stream, &refusal).await,
     }
-}
-
-/// Refuses a member that cannot read one of its topics, before it holds any of their records.
-fn check_readable<'a>(
-    session: &Session,
-    mut topics: impl Iterator<Item = &'a str>,
-) -> Result<(), Refusal> {
-    topics.try_for_each(|pattern| {
-        session.check_readable(pattern, || {
-            let topology = session.service().topology();
-            let matching = topology.topics_matching([pattern]);
-            matching.iter().any(|topic| topic.settings.store_publisher)
-        })
-    })
 }
 
 /// Finds or creates the group, and checks the member against its owner.
@@ -289,11 +274,6 @@ async fn run(
                 // The last frame was an End, or the member does not read.
                 0 => return stream.finish().await,
                 _ => {
-                    // The setting may have changed since the join.
-                    let named = || waiting.iter().any(|one| RecordBatch::unchecked_has_publisher(one));
-                    if let Err(refusal) = session.check_readable(group, named) {
-                        return end(stream, &refusal).await;
-                    }
                     adapt_settings(session, group, &membership, &mut waiting);
                     stream.sender.send_all(&mut waiting).await?;
                 }

@@ -62,7 +62,6 @@ async fn search(
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     let now = session.now_micros();
     let (found, _) = partition.newest(key, now).await?;
-    page::check_readable(session, &partition, found.as_slice())?;
     Ok((partition, found))
 }
 

@@ -7,7 +7,7 @@ use quorate_protocol::{Gap, GapReason, Message, Offset, RecordBatch, StreamOpen,
 use crate::partition::{Partition, PartitionReadError};
 use crate::session::connection::Session;
 use crate::session::stream::deadline::limited;
-use crate::session::stream::{Refusal, Stream, StreamError};
+use crate::session::stream::{Stream, StreamError};
 
 /// The size of one page.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -30,16 +30,6 @@ impl PageSize {
 pub(super) fn bytes_of(batches: &[RecordBatch]) -> u64 {
     let bytes: usize = batches.iter().map(RecordBatch::len).sum();
     bytes as u64
-}
-
-/// Refuses a client that cannot decode one of these batches.
-pub(super) fn check_readable(
-    session: &Session,
-    partition: &Partition,
-    batches: &[RecordBatch],
-) -> Result<(), Refusal> {
-    let has_publisher = || batches.iter().any(|batch| batch.publisher().is_some());
-    session.check_readable(partition.spec().name.as_str(), has_publisher)
 }
 
 /// Appends one Records frame with these batches to `chunks`.

@@ -89,9 +89,6 @@ pub(crate) async fn serve(
 ) -> Result<(), StreamError> {
     let params: ReadParams = open::params(opened)?;
     let (partition, _grant) = open::target(session, opened, Permission::Read).await?;
-    // A backup understands a refusal only before the stream is accepted.
-    let stores_publisher = || partition.settings().get().store_publisher;
-    session.check_readable(partition.spec().name.as_str(), stores_publisher)?;
 
     role.admit(session, &partition, opened.deadline_ms).await?;
     let mut range = resolve(&partition, role, &params).await?;
@@ -144,7 +141,6 @@ pub(crate) async fn serve(
             range.next = range.until;
             break;
         }
-        page::check_readable(session, &partition, &batches)?;
         let page = page::append(&mut chunks, batches);
         if !session
             .await_quota(&mut throttle, stream, page.bytes)

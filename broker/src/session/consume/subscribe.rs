@@ -395,9 +395,6 @@ impl SubscribeStream<'_> {
             return Ok(None);
         };
         batches.retain(|batch| batch.base_offset() < limit);
-        if let Err(refusal) = page::check_readable(session, partition, &batches) {
-            return Ok(Some(refusal));
-        }
         // Before the read, the report could lack a pass that has removed records of this page.
         self.report_compaction().await?;
         if batches.is_empty() && self.partition.is_compacted() {

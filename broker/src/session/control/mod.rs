@@ -132,10 +132,8 @@ impl Control {
             Kind::PING => {
                 let ping = Ping::decode_frame(&frame.header, &frame.body)?;
                 self.session.handle_ping();
-                if self.session.wants_time() {
-                    let time = HybridTime::from_parts(self.session.now_micros(), 0);
-                    self.stream.send(&TimeMark { time }).await?;
-                }
+                let time = HybridTime::from_parts(self.session.now_micros(), 0);
+                self.stream.send(&TimeMark { time }).await?;
                 self.stream.send(&Pong { nonce: ping.nonce }).await
             }
             kind => Err(StreamError::unexpected(kind, "CONTROL")),

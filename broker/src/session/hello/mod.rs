@@ -9,9 +9,8 @@ use std::time::Duration;
 use quorate_net::memory::MemoryPermit;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    ClusterIdentity, ErrorCode, FEATURE_BOUNDARIES, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_PUBLISHERS, FEATURE_TIME, Hello, HelloAck, HelloReject, HybridTime, Limits, Message,
-    REQUIRED_FEATURES, ReplicaId, Text,
+    ClusterIdentity, ErrorCode, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID, Hello, HelloAck,
+    HelloReject, HybridTime, Limits, Message, REQUIRED_FEATURES, ReplicaId, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -157,9 +156,6 @@ fn negotiate(
         BrokerOffer {
             cluster: service.cluster(),
             features: REQUIRED_FEATURES
-                | FEATURE_PUBLISHERS
-                | FEATURE_TIME
-                | FEATURE_BOUNDARIES
                 | service
                     .topology()
                     .cluster_id()
@@ -250,7 +246,6 @@ async fn accept(
         client_id: hello.client_name.as_str().into(),
         library: hello.sdk.as_str().into(),
         batch_bytes_max,
-        features: agreement.features,
         lifetime,
         membership,
     };

@@ -89,8 +89,8 @@ pub(super) async fn members(
     session: &Session,
     wanted: &ListGroupMembers,
 ) -> Result<GroupMembers, Refusal> {
-    // A gateway asks for this empty page to learn whether the group exists, which a refusal would
-    // tell too. The check of rights would wait for the leaders of all partitions.
+    // A gateway of 0.10 asks for this empty page to learn whether the group exists, which a refusal
+    // would tell too. The check of rights would wait for the leaders of all partitions.
     if wanted.after == Some(MemberId::new(u128::MAX)) {
         groups(session).group(wanted.name.as_str())?;
         return Ok(GroupMembers {

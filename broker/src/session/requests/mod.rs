@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::internal::levels::BOUNDARY_LEVEL;
 use quorate_protocol::{
     Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, GroupChangeKind,
     GrownTopics, Op, OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
@@ -107,10 +106,8 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
         groups::add_status(session, wanted, reply);
         groups::add_growths(session, reply);
     }
-    // The field tells the client that added partitions get boundaries.
-    if let ClientRequest::AlterTopic(..) = request
-        && session.service().metadata().feature_level() >= BOUNDARY_LEVEL
-    {
+    // Without this field, a client of 0.10 assumes that added partitions get no boundaries.
+    if let ClientRequest::AlterTopic(..) = request {
         reply.add(&GrownTopics::default());
     }
     if let ClientRequest::ListDefinedGroups(..) = request {

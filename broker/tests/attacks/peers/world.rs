@@ -232,6 +232,7 @@ impl Cluster {
             storage: StorageId::new(setup.storage),
             starts: StartHistory::new(setup.starts, vec![setup.incarnation]).unwrap(),
             feature_levels: FEATURE_LEVELS,
+            oldest_level: LEVEL_MIN,
             members: setup.members.unwrap_or_else(|| self.members.clone()),
             addresses: setup.addresses,
             timings: setup.timings,

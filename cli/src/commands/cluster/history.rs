@@ -28,12 +28,18 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             return Ok(Exit::Done);
         }
         if history.changes.is_empty() {
-            output.note(
-                "no change is known; changes from before `quorate cluster finalize` are not recorded",
-            );
+            output.note("no change is known");
             return Ok(Exit::Done);
         }
-        let row = |change: ChangeView| vec![change.time, change.principal, change.action, change.on, change.detail];
+        let row = |change: ChangeView| {
+            vec![
+                change.time,
+                change.principal,
+                change.action,
+                change.on,
+                change.detail,
+            ]
+        };
         let rows = history.changes.into_iter().map(row).collect();
         output.table(&["TIME", "WHO", "DID", "ON", "DETAIL"], rows)?;
         Ok(Exit::Done)

@@ -136,7 +136,7 @@ fn feed_moves_past_records_that_do_not_match() {
         to: Offset::new(to),
         reason: WireReason::FILTERED,
     };
-    // An older broker sends every record. None of them has a key.
+    // A broker may send records that do not match. None of these has a key.
     take(&mut feed, &[batch(0, 3, 1), batch(3, 2, 1)]);
     feed.skip(&gap(5, 9));
     feed.skip(&gap(4, 7));

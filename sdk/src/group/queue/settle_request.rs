@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Outcome, Text, rpc,
+    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, HoldMode, Outcome,
+    Text, rpc,
 };
 
 use crate::connection::Rejected;
@@ -112,7 +113,7 @@ async fn look_up_topic(core: &Core, answers: &AnswerLeases) -> Result<String> {
 
 async fn ask_for_name(core: &Core, answers: &AnswerLeases) -> Result<Text<128>> {
     // Every broker names the topic in its reply, also to a request without answers.
-    let empty = AnswerLeases {
+    let leases = AnswerLeases {
         done: Bounded::empty(),
         failed: Bounded::empty(),
         extended: Bounded::empty(),
@@ -121,8 +122,13 @@ async fn ask_for_name(core: &Core, answers: &AnswerLeases) -> Result<Text<128>> 
         park: false,
         ..answers.clone()
     };
-    Ok(core
-        .ask(rpc::ANSWER_LEASES, &empty, Hedging::IfLate)
-        .await?
-        .topic)
+    let empty = AnswerDeliveries {
+        leases,
+        numbers: Bounded::empty(),
+        mode: HoldMode::TAKE,
+        worker: None,
+    };
+
+    let asking = core.ask(rpc::ANSWER_DELIVERIES, &empty, Hedging::IfLate);
+    Ok(asking.await?.leases.topic)
 }
