@@ -66,7 +66,7 @@ def backup(old: Version, new: Version, work: Path) -> None:
         cluster.run(old, "backup create", store)
         _restore(new, store, contents, work / "restored-by-new")
 
-        # The new version continues that backup, in a cluster that is not finalized.
+        # The new version continues that backup, at the same feature level.
         cluster.stop(SIGTERM)
         cluster.start(new)
         contents.add(cluster, new, "new")
