@@ -331,12 +331,13 @@ class HttpApplication(Application):
 
         # The gateway refuses the other options of a member, because they are not the group's.
         shared = {name: value for name, value in settings.items() if name not in IGNORED_SETTINGS}
-        body = {**shared, "topics": [topic]}
-        created = self._gateways.insist(
-            lambda: self._gateways.request("PUT", f"groups/{group}", body)
-        )
+        # `take` and a WebSocket name only the order. Creating the group needs further rights.
+        if shared.keys() - {"order"}:
+            body = {**shared, "topics": [topic]}
+            self._gateways.insist(lambda: self._gateways.request("PUT", f"groups/{group}", body))
 
-        if created["settings"]["order"] != "partition":
+        order = shared.get("order", "partition")
+        if order != "partition":
             return QueueMember(self._gateways, group, topic, TAKE_MAX[style])
         if style != "single":
             raise Unsupported(f"style `{style}` in partition order")

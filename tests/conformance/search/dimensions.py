@@ -47,7 +47,7 @@ _CANNOT = {
     "The client commits by itself.": ["node|http|command on-next|manual-commit"],
     "Only the libraries have tables and requesters.": ["node|http|command table|request"],
     "The gateway has no spool and no named producer.": ["node|http spool|named-producers"],
-    "The client calls no handler.": ["c|cpp|http handlers"],
+    "The client calls no handler.": ["c|http handlers"],
     "Node passes records only to handlers.": ["node single"],
     "Node has one batch at a time, which ends with its last answer.": ["node batches hold"],
     "The client passes on one record at a time.": [
@@ -59,7 +59,7 @@ _CANNOT = {
         "http end-close|end-signal",
         "http|command end-return|end-exit|end-static",
     ],
-    "A client that is opened in a module is already static.": ["node|python end-static"],
+    "Nothing destroys a client in C or Node, so each is like a static one.": ["c|node end-static"],
 }
 CANNOT = {
     frozenset(combination): reason

@@ -63,7 +63,9 @@ class Members:
         application = scene.open(f"member-{number}", caller)
         member = scene.group.join(f"member {number}", scene.now)
         self._workers[number] = _Worker(number, application, member)
-        settings = [*scene.group_settings(), *_COMMITS[scene.program.chosen("commit")]]
+        # A member inherits the settings of a group that exists.
+        settings = [f"order={scene.order}"] if scene.has_group else scene.group_settings()
+        settings += _COMMITS[scene.program.chosen("commit")]
         scene.call(application, "join", GROUP, TOPIC, scene.program.chosen("style"), *settings)
 
         scene.has_group = True
@@ -189,7 +191,7 @@ class Members:
         while waiting := scene.group.runnable(scene.now):
             self.serve()
             if scene.now - self._last_delivery > PATIENCE_S + self._backoff():
-                self._give_up(waiting, "stalled")
+                self._give_up(waiting, "lost" if idle_reports else "stalled")
                 raise GivenUp
 
             # A group without a lag has nothing more to deliver, so waiting longer is of no use.

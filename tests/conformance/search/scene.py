@@ -88,8 +88,10 @@ class Scene:
     def call_beside_members(self, application: Application, *fields: str) -> list[str]:
         application.write(*fields)
         deadline = self.now + 2 * PATIENCE_S
-        while (reply := application.read(4 * POLL_S)) is None and self.now < deadline:
+        reply = application.read(4 * POLL_S)
+        while reply is None and self.now < deadline:
             self.serve()
+            reply = application.read(0)
         return self._checked(reply, " ".join(fields))
 
     def reply(self, application: Application, what: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 import math
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from search.faults import Faults
 from search.members import Members
@@ -151,8 +151,8 @@ class Writers:
         condition, holds = self._condition(step, first)
         fields = [_field(first, condition), *map(_field, batch[1:])]
         was_stored = first.outcome is Outcome.STORED
+        command = "atomic" if step.get("how") == "atomic" else "publish"
         try:
-            command = "atomic" if step.get("how") == "atomic" else "publish"
             reply = scene.call_beside_members(writer.application, command, *fields)
         except Refusal as refusal:
             self._judge(refusal, step, number, holds)
@@ -161,7 +161,9 @@ class Writers:
                     message.outcome = Outcome.REFUSED
             return False
 
-        if writer.is_fenced:
+        # In C, and so in C++ and Python, a single conditional message takes the client's producer.
+        has_name = command == "atomic" or not (condition and scene.program.has("c", "cpp", "python"))
+        if writer.is_fenced and has_name:
             scene.findings.add("not-fenced", f"an older producer has stored {first.value}")
         if holds is False:
             scene.findings.add("condition-ignored", f"{first.value} is stored with {condition}")
@@ -181,7 +183,8 @@ class Writers:
 
         is_right = step.get("condition") == "right"
         newest = topic.newest(message.key)
-        if not topic.is_compacted or step.get("how") == "atomic":
+        is_batch = step.get("how") == "atomic" or self._scene.program.has("node")
+        if is_batch or not topic.is_compacted:
             condition = f"end:{topic.end_for(message.key) + (not is_right)}"
         elif newest is None:
             condition = "newest:none" if is_right else "newest:0"
@@ -229,7 +232,8 @@ class Writers:
         if step.verb == "publish":
             message.ttl = timeout
 
-        fields = "request", TOPIC, REPLIES, _milliseconds(timeout), _field(message)
+        field = _field(replace(message, ttl=math.inf))
+        fields = "request", TOPIC, REPLIES, _milliseconds(timeout), field
         try:
             reply = scene.call_beside_members(writer.application, *fields)
         except Refusal as refusal:
