@@ -101,14 +101,11 @@ class Play:
     def do_create(self, topic: str, partitions: int = 1) -> None:
         self._gateway.insist("PUT", f"topics/{topic}", {"partitions": partitions})
 
-    def do_grow(self, topic: str, partitions: int) -> None:
-        self._gateway.insist("PATCH", f"topics/{topic}", {"partitions": partitions})
-
     def do_publish(
         self,
         values: Values,
         topic: str = "",
-        partition: int | None = 0,
+        partition: int = 0,
         key: str = "",
         headers: dict[str, str] | None = None,
         ttl_ms: int = 0,
@@ -117,8 +114,7 @@ class Play:
         topic, headers, values = topic or self._topic, dict(headers or {}), expand(values)
         if delay_ms:
             headers["quorate-deliver-at"] = str(time.time_ns() // 1000 + delay_ms * 1000)
-        common: dict[str, object] = {"headers": headers}
-        common |= {} if partition is None else {"partition": partition}
+        common: dict[str, object] = {"headers": headers, "partition": partition}
         common |= {name: value for name, value in (("key", key), ("ttl_ms", ttl_ms)) if value}
         for first in range(0, len(values), RECORDS_PER_REQUEST):
             some = values[first : first + RECORDS_PER_REQUEST]

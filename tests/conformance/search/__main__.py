@@ -150,7 +150,13 @@ class Search:
         program = shrink(result.program, first_failing, width)
         finding = next(each for each in self.new_findings(last[0]) if each.rule == rule)
         print(f"\nSHRUNK from {len(result.program.steps)} steps to {len(program.steps)}: {finding}")
-        print(f"    {COMMAND} --aloud {shlex.quote(str(program))}", flush=True)
+        print(f"    {self._command_for(program)}", flush=True)
+
+    def _command_for(self, program: Program) -> str:
+        names = ["simulator"] if program.is_simulated else []
+        names += ["broker", "library", "rust_driver"]
+        paths = [f"--{name.replace('_', '-')}={getattr(self._arguments, name)}" for name in names]
+        return shlex.join([COMMAND, *paths, "--aloud", str(program)])
 
 
 def _halves(seed: int, count: int) -> list[range]:

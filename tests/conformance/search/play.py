@@ -95,11 +95,13 @@ class _Play:
             READER: of_members,
             OTHER_READER: of_members if self._scene.program.has("shared") else of_members[:1],
         }
-        for application, granted in rights.items():
-            for principal in self._principals(application):
-                for action, topic in granted:
-                    self._scene.operate("allow", principal, action, topic)
-        self._scene.operate("allow", "client/device-*", "publish", TOPIC)
+        rules = [
+            (principal, action, topic)
+            for application, granted in rights.items()
+            for principal in self._principals(application)
+            for action, topic in granted
+        ]
+        self._scene.stage.allow([*rules, ("client/device-*", "publish", TOPIC)])
 
     def _play(self, step: Step) -> bool:
         """Returns False if the step does not apply."""

@@ -20,7 +20,7 @@ from runner.scenario import SUITE
 from runner.wrong_clock import Clock, WrongClock
 from search.brokers import ADMINISTRATOR, Brokers, token_of
 from search.certificates import Certificates, principal_of
-from search.commands import command_of, result_of
+from search.commands import command_of
 from search.model.records import Seen
 from search.program import Program
 from search.stage import Application, Caller, Exited, Refusal, Stage, clock_offset, seen_in_json
@@ -172,7 +172,22 @@ class RealStage(Stage):
         return done.stdout
 
     def operate(self, verb: str, *arguments: str) -> list[str]:
-        return result_of(verb, self._run("--json", *command_of(verb, *arguments)))
+        # A play asks these again and again, and a request costs less than a command.
+        if verb == "lag":
+            partitions = self._insist(f"groups/{arguments[0]}")["partitions"]
+            return [str(sum(partition["lag"] for partition in partitions))]
+        if verb == "parked":
+            records = self._insist(f"groups/{arguments[0]}/aside")["records"]
+            return [f"{record['partition']},{record['offset']}" for record in records]
+
+        self._run(*command_of(verb, *arguments))
+        return []
+
+    def allow(self, rules: list[tuple[str, str, str]]) -> None:
+        file = self._directory / "rules.toml"
+        rule = '[[rule]]\nallow = "{}"\nto = ["{}"]\non = ["{}"]\n'
+        file.write_text("".join(rule.format(*each) for each in rules))
+        self._run("acl", "apply", file)
 
     def log(self, topic: str) -> list[Seen]:
         records: list[Seen] = []

@@ -17,7 +17,7 @@ SHORT_RETENTION_S = 15
 # of 10 s with the further wait of a crashed member's records, or the lease of an HTTP worker.
 PATIENCE_S = 40.0
 # How long a reader waits for records before the play turns to the next one.
-POLL_S = 0.05
+POLL_S = 0.1
 
 _ORDERS = {"partition-order": "partition", "no-order": "none", "key-order": "key"}
 

@@ -87,6 +87,11 @@ class Stage(ABC):
     def operate(self, verb: str, *arguments: str) -> list[str]:
         """A command of an administrator, as tests/simulation/stage names it. Raises `Refusal`."""
 
+    def allow(self, rules: list[tuple[str, str, str]]) -> None:
+        """Gives a closed cluster its first rules, each with a principal, an action and a topic."""
+        for rule in rules:
+            self.operate("allow", *rule)
+
     @abstractmethod
     def log(self, topic: str) -> list[Seen]:
         """All that the topic stores."""

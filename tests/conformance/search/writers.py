@@ -162,7 +162,9 @@ class Writers:
             return False
 
         # In C, and so in C++ and Python, a single conditional message takes the client's producer.
-        has_name = command == "atomic" or not (condition and scene.program.has("c", "cpp", "python"))
+        has_name = command == "atomic" or not (
+            condition and scene.program.has("c", "cpp", "python")
+        )
         if writer.is_fenced and has_name:
             scene.findings.add("not-fenced", f"an older producer has stored {first.value}")
         if holds is False:
