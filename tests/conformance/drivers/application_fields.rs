@@ -52,9 +52,9 @@ pub(super) fn milliseconds(text: &str) -> Result<Duration> {
 
 pub(super) fn message(text: &str) -> Result<Message> {
     let mut fields = text.split(',');
-    let mut message = Message::new(fields.next().unwrap_or_default().to_owned());
     let mut next = || fields.next().filter(|field| !field.is_empty());
 
+    let mut message = next().map_or_else(Message::empty, Message::value_from);
     if let Some(key) = next() {
         message = message.key(key.to_owned());
     }

@@ -3,6 +3,8 @@
 //!
 //! The runtime has a thread of its own, so every answer is given from a thread outside of it.
 
+mod application;
+mod application_driver;
 mod outage_driver;
 mod program_driver;
 mod spool_driver;
@@ -32,6 +34,9 @@ struct Driver {
 fn main() -> Result<()> {
     if std::env::args().nth(1).as_deref() == Some("--program") {
         return program_driver::run();
+    }
+    if std::env::args().nth(1).as_deref() == Some("--application") {
+        return application_driver::run();
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread()
