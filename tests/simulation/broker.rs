@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use quinn::AsyncUdpSocket;
-use quorate_broker::config::Config;
+use quorate_broker::config::{Config, StorageConfig};
 use quorate_broker::transport::Crypto;
 use quorate_broker::{Broker, Environment, Exit, InitMode};
 use quorate_net::memory::MemoryAccount;
@@ -87,6 +87,7 @@ pub(crate) struct BrokerHost {
     config: Config,
     /// The configuration for joining a cluster that was created without this broker.
     joining: Config,
+    default_storage: StorageConfig,
     network: Arc<Network>,
     control: Arc<Control>,
     /// How the next start treats the data directory.
@@ -113,14 +114,16 @@ impl BrokerHost {
         let host = Host::new(&name(id), u8::try_from(id).unwrap(), network);
         let initial: Vec<_> = (1..=initial).collect();
         let others: Vec<_> = initial.iter().copied().filter(|one| *one != id).collect();
+        let founding = config(id, &host, identity, files, &initial, zone);
         Self {
             has_lost_power: false,
             disk: Disk::new(seed, id),
             clock: HostClock::default(),
             memory: MEMORY,
             first_end: None,
-            config: config(id, &host, identity, files, &initial, zone),
-            joining: config(id, &host, identity, files, &others, zone),
+            default_storage: founding.storage.clone(),
+            config: with_small_files(founding),
+            joining: with_small_files(config(id, &host, identity, files, &others, zone)),
             host,
             network: Arc::clone(network),
             control: Arc::default(),
@@ -166,6 +169,13 @@ impl BrokerHost {
     /// Sets `limits.metadata_silence_ms_max` for the next start.
     pub(crate) const fn limit_silence(&mut self, time: Duration) {
         self.config.limits.metadata_silence_max = Some(time);
+    }
+
+    /// Gives the first start the settings of production, and a cluster without rules if it is
+    /// closed.
+    pub(crate) fn use_default_settings(&mut self, is_closed: bool) {
+        self.config.storage = self.default_storage.clone();
+        self.config.node.bootstraps_closed = is_closed;
     }
 
     /// Sets `storage.segment_bytes` for the next start.
@@ -327,13 +337,17 @@ fn config(
         ("tls.client_ca_file", path(&files.authority)),
         ("tls.cert_file", path(&identity.certificate)),
         ("tls.key_file", path(&identity.key)),
-        // Small, so that segments are closed within a simulation.
-        ("storage.segment_bytes", "1MiB".to_owned()),
-        // Small, so that nearly all message ids are in files, and those are merged.
-        ("storage.dedup_table_ids", "16".to_owned()),
     ];
     let flags = flags.map(|(key, value)| (key.to_owned(), value));
     Config::load(Some(&file), [], &flags).unwrap()
+}
+
+const fn with_small_files(mut config: Config) -> Config {
+    // Segments are closed within a simulation.
+    config.storage.segment_bytes = ByteSize::new(1 << 20);
+    // Nearly all message ids are in files, and those are merged.
+    config.storage.dedup_table_ids = 16;
+    config
 }
 
 /// The environment of a client on a host.

@@ -77,9 +77,10 @@ impl Authority {
         params.serial_number = Some(SerialNumber::from_slice(&[self.issued]));
         let key = Key::new();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
+        let file = name.replace('/', "+");
         let identity = Identity {
-            certificate: self.dir.join(format!("{name}.pem")),
-            key: self.dir.join(format!("{name}.key")),
+            certificate: self.dir.join(format!("{file}.pem")),
+            key: self.dir.join(format!("{file}.key")),
         };
         write(&identity.certificate, &certificate.pem());
         write(&identity.key, &key.pem());

@@ -18,6 +18,8 @@ const WALL_START_SECONDS: u64 = 1_767_225_600;
 const MONOTONIC_START_SECONDS: u64 = 1_000_000;
 
 static MILLIS: AtomicU64 = AtomicU64::new(0);
+/// The wall clock at the start, plus its jumps.
+static WALL_ORIGIN_SECONDS: AtomicU64 = AtomicU64::new(WALL_START_SECONDS);
 
 /// Time since the start of the simulation.
 pub(crate) fn now() -> Duration {
@@ -29,10 +31,15 @@ pub(crate) fn set(now: Duration) {
     MILLIS.store(millis(now), Relaxed);
 }
 
+/// Moves every wall clock ahead by whole seconds, and no monotonic clock.
+pub(crate) fn jump_walls(time: Duration) {
+    WALL_ORIGIN_SECONDS.fetch_add(time.as_secs(), Relaxed);
+}
+
 /// The value of a clock of the C library: seconds and nanoseconds.
 pub(crate) fn reading(wall: bool) -> (u64, u32) {
     let start = if wall {
-        WALL_START_SECONDS
+        WALL_ORIGIN_SECONDS.load(Relaxed)
     } else {
         MONOTONIC_START_SECONDS
     };
@@ -48,7 +55,7 @@ pub(crate) fn of_reading((seconds, nanos): (u64, u32)) -> Duration {
 /// The true wall clock, in microseconds since the Unix epoch.
 pub(crate) fn wall_micros() -> u64 {
     let now = micros(now());
-    WALL_START_SECONDS * 1_000_000 + now
+    WALL_ORIGIN_SECONDS.load(Relaxed) * 1_000_000 + now
 }
 
 /// The wall clocks of the clients, which take turns: ten minutes ahead, behind, and right.

@@ -124,6 +124,13 @@ impl Host {
         }
     }
 
+    /// Like [`Self::pause`], but also lengthens a pause that would end earlier.
+    pub(crate) fn pause_at_least(&mut self, time: Duration) {
+        if self.is_up() {
+            self.paused_until = self.paused_until.max(Some(clock::now() + time));
+        }
+    }
+
     /// Resumes the process, as `SIGCONT` does.
     pub(crate) fn resume(&mut self) {
         if self.is_paused() {

@@ -40,7 +40,7 @@ const CREATION: Duration = Duration::from_secs(60);
 const RECOVERY: Duration = Duration::from_secs(10);
 /// After that, all earlier requests must end, and all replicas must catch up, within this time (L2,
 /// I12).
-const CALM: Duration = Duration::from_secs(90);
+pub(crate) const CALM: Duration = Duration::from_secs(90);
 /// Longer than a broker keeps reports of other brokers that do not respond.
 const SETTLED: Duration = Duration::from_secs(3);
 /// The scrubber starts two seconds after a broker.
@@ -709,22 +709,28 @@ impl Run {
         Some(())
     }
 
-    /// R1: the logs of all replicas are equal.
     fn compare(&mut self) {
-        for broker in self.world.members() {
-            broker.drain();
+        match drain_and_compare(&mut self.world) {
+            Ok(comparison) => self.comparison = comparison,
+            Err(what) => self.violated(what),
         }
-        let down = |world: &World| world.members().all(|one| !one.host.is_up());
-        if !self.world.wait_until(CALM, down) {
-            self.violated("L2 not all brokers drain");
-            return;
-        }
-        let volume = |broker: &BrokerHost| -> (Arc<dyn Storage>, _) {
-            (broker.disk.volume(), Path::new(DATA))
-        };
-        let volumes: Vec<_> = self.world.members().map(volume).collect();
-        self.comparison = compare_volumes(&volumes);
     }
+}
+
+/// R1: the logs of all replicas are equal.
+pub(crate) fn drain_and_compare(world: &mut World) -> Result<Comparison, &'static str> {
+    for broker in world.members() {
+        broker.drain();
+    }
+    let down = |world: &World| world.members().all(|one| !one.host.is_up());
+    if !world.wait_until(CALM, down) {
+        return Err("L2 not all brokers drain");
+    }
+
+    let volume =
+        |broker: &BrokerHost| -> (Arc<dyn Storage>, _) { (broker.disk.volume(), Path::new(DATA)) };
+    let volumes: Vec<_> = world.members().map(volume).collect();
+    Ok(compare_volumes(&volumes))
 }
 
 /// Publishes until each partition has acknowledged a message.
@@ -755,7 +761,7 @@ async fn publish_everywhere(client: Client, producer: u32, history: Arc<History>
 
 /// Waits until every replica has had all records for [`SETTLED`]: a broker's reports of the others
 /// are up to a second old, and older if they do not respond.
-async fn caught_up(client: &Client) {
+pub(crate) async fn caught_up(client: &Client) {
     let mut since = clock::now();
     while clock::now() - since < SETTLED {
         if !is_whole(client).await {

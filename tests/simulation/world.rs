@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{BrokerId, Client};
+use quorate::{BrokerId, Client, ClientBuilder};
 use quorate_broker::InitMode;
 
 use crate::broker::{BrokerHost, CLIENT_PORT, End, Files, Phase, client_environment};
@@ -112,8 +112,18 @@ impl Connecting {
         Self { servers, ..self }
     }
 
+    /// The same client with another wall clock.
+    pub(crate) fn with_wall(mut self, wall: fn() -> u64) -> Self {
+        self.environment.wall = Some(wall);
+        self
+    }
+
     /// Makes one attempt to connect.
     pub(crate) async fn attempt(&self) -> quorate::Result<Client> {
+        self.builder().await
+    }
+
+    pub(crate) fn builder(&self) -> ClientBuilder {
         Client::builder()
             .servers(&self.servers)
             .ca_file(&self.authority)
@@ -122,7 +132,6 @@ impl Connecting {
             .client_id(&self.name)
             .set("client.zone", self.zone)
             .environment(self.environment.clone())
-            .await
     }
 
     /// Retries until the client is connected.
@@ -213,8 +222,13 @@ impl World {
 
     /// Issues a certificate for the new principal `client/NAME` on a client's machine.
     pub(crate) fn new_principal(&mut self, at: usize, name: &str) -> Identity {
+        self.new_identity(at, "client", name)
+    }
+
+    /// Issues a certificate for the new principal `ROLE/NAME` on a client's machine.
+    pub(crate) fn new_identity(&mut self, at: usize, role: &str, name: &str) -> Identity {
         let address = self.clients[at].host.address;
-        self.authority.issue("client", name, address)
+        self.authority.issue(role, name, address)
     }
 
     /// Runs every process that has something to do now. Then advances the time to the next event,

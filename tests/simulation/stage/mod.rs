@@ -5,7 +5,7 @@
 //! Tabs separate the fields. Each command gives one line: `ok NOW RESULT...`, or
 //! `error NOW CODE TEXT`, whose code is `-` unless a call of the client has failed. NOW is the
 //! simulated time since the start in milliseconds, without the jumps of wall clocks. A panic of a
-//! broker or a client ends the process with status 101. `--aloud` prints the logs to standard error.
+//! broker or a client ends the process with status 101. `--aloud` logs to standard error.
 //!
 //! # The cluster
 //!
