@@ -135,10 +135,11 @@ class Members:
         """Takes records once, and answers them. Returns whether there were any."""
         scene = self._scene
         reply = scene.call(worker.application, "take", str(round(POLL_S * 1000)))
-        taken = [(handle, self._deliver(worker, seen)) for handle, seen in records_in(reply)]
+        taken = [(handle, seen, self._deliver(worker, seen)) for handle, seen in records_in(reply)]
 
-        for handle, delivery in taken:
-            answer = self._next_answer(delivery, is_leaving)
+        for handle, seen, delivery in taken:
+            # The tombstone of an expired message has no value, and so no fate.
+            answer = self._next_answer(delivery, is_leaving) if seen.value else "ack"
             scene.findings.occurred.add(answer)
             if answer == "crash":
                 self._crash(worker)

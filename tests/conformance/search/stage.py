@@ -2,6 +2,7 @@
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 from search.model.records import Seen
@@ -57,7 +58,9 @@ def clock_offset(program: Program, whose: str) -> int:
 def seen_in_json(record: dict[str, Any]) -> Seen:
     texts = [record.get(name) or "" for name in ("key", "value", "publisher")]
     key, value, publisher = texts
-    return Seen((record["partition"], record["offset"]), key, value, publisher, record["headers"])
+    appended = datetime.strptime(record["timestamp"], "%Y-%m-%dT%H:%M:%S.%f%z").timestamp()
+    place = record["partition"], record["offset"]
+    return Seen(place, key, value, publisher, record["headers"], appended)
 
 
 class Stage(ABC):

@@ -161,7 +161,7 @@ class Writers:
                     message.outcome = Outcome.REFUSED
             return False
 
-        # In C, and so in C++ and Python, a single conditional message takes the client's producer.
+        # In C, C++ and Python, a single conditional message takes the client's own producer.
         has_name = command == "atomic" or not (
             condition and scene.program.has("c", "cpp", "python")
         )

@@ -26,7 +26,7 @@ class Member:
     joined: float
     # Its acks and rejections that no commit has confirmed.
     unconfirmed: dict["Job", str] = field(default_factory=dict)
-    # Whether it may have had a reason to commit by itself.
+    # Whether it may have had a reason to commit by itself, or may have lost an answer.
     is_stirred: bool = False
 
 
@@ -124,7 +124,7 @@ class Group:
         member.unconfirmed.clear()
 
     def stir(self) -> None:
-        """Partitions may be revoked."""
+        """Members may have to give up a partition or a job."""
         for member in self.members:
             member.is_stirred = True
 
@@ -334,6 +334,7 @@ class Group:
             job.loose_until = now + GRACE_S
         if job.delivery:
             job.delivery.is_loose = True
+        self.stir()
         job.is_set_aside = job.was_acked_behind_failure = False
         for member in self.members:
             member.unconfirmed.pop(job, None)

@@ -54,7 +54,9 @@ class Seen:
     value: str
     # None if the client does not pass it on.
     publisher: str | None
+    # Only the log has these. The time of the append is a Unix time of the cluster.
     headers: dict[str, str] = field(default_factory=dict)
+    appended: float = 0.0
 
     def __str__(self) -> str:
         return f"{self.value} at {self.place[0]}@{self.place[1]}"
@@ -68,6 +70,8 @@ class Record:
     known: float
     # A redrive has published it, without the times of the original.
     is_copy: bool
+    # By how much its delay and its time to live begin too late.
+    clock_error: float = 0.0
 
     @property
     def partition(self) -> int:
@@ -81,13 +85,15 @@ class Record:
     def due_from(self) -> float:
         if self.is_copy or not self.message.delay:
             return -math.inf
-        return self.message.sent + self.message.delay - SKEW_S
+        return self.message.sent + self.message.delay + self.clock_error - SKEW_S
 
     def may_have_expired(self, now: float) -> bool:
-        return not self.is_copy and now > self.message.sent + self.message.ttl - SKEW_S
+        earliest = self.message.sent + self.message.ttl + self.clock_error - SKEW_S
+        return not self.is_copy and now > earliest
 
     def has_expired(self, now: float) -> bool:
-        return not self.is_copy and now > self.message.accepted + self.message.ttl + SKEW_S
+        latest = self.message.accepted + self.message.ttl + self.clock_error + SKEW_S
+        return not self.is_copy and now > latest
 
     def precedes(self, other: "Record") -> bool:
         """In its partition, or as an older record of a key that has moved (P22)."""

@@ -43,6 +43,7 @@ class Topic:
         record = Record(seen, message, now, is_copy="quorate-redrive" in seen.headers)
         if not record.is_copy:
             self._check_origin(record)
+            self._check_times(record)
         message.records.append(record)
         self.records[seen.place] = record
         if record.key not in self._newest or self._newest[record.key].precedes(record):
@@ -67,6 +68,16 @@ class Topic:
         places = {partition_of(record.key, count) for count in self.counts}
         if record.key and record.partition not in places:
             self._findings.add("wrong-partition", f"{record} has the key {record.key}")
+
+    def _check_times(self, record: Record) -> None:
+        """T4: a delay and a time to live begin when the message is sent."""
+        message, seen = record.message, record.seen
+        for header, duration in ("deliver-at", message.delay), ("expires", message.ttl):
+            if micros := seen.headers.get(f"quorate-{header}"):
+                error = int(micros) / 1e6 - duration - seen.appended
+                if not message.sent - record.known - SKEW_S <= error <= SKEW_S:
+                    self._findings.add("wrong-time", f"`{header}` of {record} is {error:.0f} s off")
+                    record.clock_error = error
 
     def audit(self, stored: list[Seen], now: float) -> None:
         """Takes all that the topic stores now (P1, D3)."""
