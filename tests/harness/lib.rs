@@ -15,7 +15,7 @@
 //! deadline. Clients and commands get 120 s for a request and for a delivery. If a step must time
 //! out, only that step uses a client with a short timeout.
 //!
-//! **Intervals.** A broker in the process of the test can get the clock `ShortIntervals`, so that
+//! **Intervals.** A broker in the process of the test gets the clock `ShortIntervals`, so that
 //! the test does not wait for retention or a changed file. Processes and the simulator keep the
 //! real intervals.
 //!
@@ -38,8 +38,8 @@
 //! then.
 //!
 //! **Files.** `ClusterFiles` writes the certificates and configuration files of all brokers. It is
-//! in `sdk/testing` with `BrokerRun`, because the tests of applications get the same brokers from
-//! `quorate-test`.
+//! in `sdk/testing` with the other parts of `InProcess`, because the tests of applications get the
+//! same brokers from `quorate-test`.
 //!
 //! **Threads.** Brokers choose their threads by the machine. So that a small machine tests the
 //! pools too, the gateway's tests, two failover tests and one run of `torture` set
@@ -82,6 +82,7 @@ mod files;
 mod follow;
 mod full_disk;
 pub mod https;
+mod in_process;
 pub mod links;
 mod load;
 mod nat;
@@ -95,7 +96,6 @@ mod replicas;
 mod secrets;
 mod shifted_clock;
 mod short_intervals;
-mod single;
 mod sync_fault;
 pub mod topic;
 mod traffic;
@@ -110,6 +110,7 @@ pub use disk_gate::{DiskGate, HeldStart};
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use follow::Follower;
 pub use full_disk::SmallDisk;
+pub use in_process::{BrokerOptions, InProcess, RunningBroker, servers};
 pub use load::{Load, Plan};
 pub use nat::{LONG_HEADER, Nat};
 pub use network::{CLIENT, DatagramCounter, Network};
@@ -121,7 +122,6 @@ pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;
 pub use shifted_clock::ShiftedClock;
 pub use short_intervals::ShortIntervals;
-pub use single::SingleBroker;
 pub use sync_fault::SyncFault;
 pub use traffic::Traffic;
 pub use values::{noise, text};
@@ -131,7 +131,7 @@ pub use quorate_checker::{
     Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition, Verdict, check,
 };
 pub use quorate_test::parts::{
-    BrokerRun, BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_options, now,
+    BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_options, now,
 };
 pub use quorate_test_macros::test;
 

@@ -5,9 +5,8 @@ use quorate_protocol::{
     ProducerGranted, PublishHeader, StorageMode, StreamType, Text, TopicDescription, TopicId,
     TopicSettings,
 };
-use quorate_tests::eventually;
+use quorate_tests::{RunningBroker, eventually};
 
-use crate::brokers::{BrokerRun, Brokers};
 use crate::client::{Client, Producer};
 use crate::world::{Site, broker_and_client};
 
@@ -133,9 +132,9 @@ async fn open_at_leader(
 
 /// Kills the only follower of a topic, and asks its leader for a majority.
 async fn check_without_quorum(settings: TopicSettings) {
-    let brokers = Brokers::new(2);
+    let brokers = Site::of(2);
     let mut runs = brokers.start_cluster(2).await;
-    let mut admin = brokers.client(&runs[0]).await;
+    let mut admin = brokers.client(runs[0].client).await;
     let topic = admin.create_topic_with("orders", 1, settings).await;
     let unnamed = InitProducer {
         name: None,
@@ -148,7 +147,7 @@ async fn check_without_quorum(settings: TopicSettings) {
         let described: TopicDescription = admin.ask(Op::DESCRIBE_TOPIC, &request).await;
         assert_eq!(described.summary.replicas, 2);
         let leader = usize::from(described.partitions[0].leader?.get()) - 1;
-        let client = brokers.client(&runs[leader]).await;
+        let client = brokers.client(runs[leader].client).await;
         let mut streams = Vec::new();
         // All streams send the same batch, so the later ones ask about an uncommitted duplicate.
         for level in [AckLevel::QUORUM, AckLevel::QUORUM_MEMORY, AckLevel::QUORUM] {
@@ -165,7 +164,7 @@ async fn check_without_quorum(settings: TopicSettings) {
         let nack = refusal(&mut producer).await;
         assert_eq!(nack.from_sequence.get(), 0, "{nack:?}");
     }
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]

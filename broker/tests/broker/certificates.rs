@@ -4,11 +4,10 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_protocol::{BrokerState, ClusterStatus, ErrorCode, TopicSettings};
-use quorate_tests::ShiftedClock;
+use quorate_tests::{RunningBroker, ShiftedClock};
 
-use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::monitor;
-use crate::world::{Site, broker_and_client};
+use crate::world::{Site, broker_and_client, status_when};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -36,14 +35,14 @@ fn reports_expiry(status: &ClusterStatus, id: u16) -> bool {
 
 #[quorate_tests::test]
 async fn broker_with_an_expired_certificate_leads_nothing() {
-    let mut brokers = Brokers::new(3);
-    brokers.issue_certificate(3, DAY);
+    let mut brokers = Site::of(3);
+    brokers.replace_certificate(3, DAY);
     let clock = ShiftedClock::ahead(Duration::ZERO);
     for id in 1..=3 {
-        brokers.set_clock(id, clock.clone());
+        brokers.options(id).clock = Some(clock.clone());
     }
     let runs = brokers.start_cluster(3).await;
-    let mut client = brokers.client(&runs[2]).await;
+    let mut client = brokers.client(runs[2].client).await;
     client
         .create_topic_with("orders", 3, TopicSettings::default())
         .await;
@@ -66,7 +65,7 @@ async fn broker_with_an_expired_certificate_leads_nothing() {
         draining(status) == [1, 2, 3] && leaderships(status).iter().sum::<u32>() == 3
     };
     status_when(&mut client, all_lead).await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
@@ -97,12 +96,12 @@ async fn renewed_certificate_is_used_without_a_restart() {
 
 #[quorate_tests::test]
 async fn every_broker_shows_the_alarms_of_the_others() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
-    let file = brokers.config(1, &[1, 2, 3]).tls.cert_file;
+    let file = brokers.config_of(1, &[1, 2, 3]).tls.cert_file;
     let before = fs::read(&file).unwrap();
     fs::write(&file, "damaged").unwrap();
-    let mut client = brokers.client(&runs[2]).await;
+    let mut client = brokers.client(runs[2].client).await;
     let raised = |status: &ClusterStatus| {
         let mut alarms = status.alarms.iter();
         alarms.any(|alarm| {
@@ -112,23 +111,23 @@ async fn every_broker_shows_the_alarms_of_the_others() {
     status_when(&mut client, raised).await;
     fs::write(&file, before).unwrap();
     status_when(&mut client, |status| !raised(status)).await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn broker_reconnects_to_others_with_its_new_certificate() {
-    let mut brokers = Brokers::new(2);
+    let mut brokers = Site::of(2);
     let runs = brokers.start_cluster(2).await;
     let other = runs[1].monitor.as_ref().unwrap();
     let accepted = "handshakes_total{plane=\"peer\",result=\"accepted\"}";
     let before = monitor::value(other, accepted);
-    let used = brokers.config(1, &[1, 2]).tls;
-    brokers.issue_certificate(1, DAY);
-    let issued = brokers.config(1, &[1, 2]).tls;
+    let used = brokers.config_of(1, &[1, 2]).tls;
+    brokers.replace_certificate(1, DAY);
+    let issued = brokers.config_of(1, &[1, 2]).tls;
     fs::copy(issued.key_file, used.key_file).unwrap();
     fs::copy(issued.cert_file, used.cert_file).unwrap();
     monitor::until(other, accepted, before + 1.0).await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate::{Client, End, Environment, ErrorKind, Message, Record, Start};
 use quorate_broker::Broker;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with, connect};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const OFF_US: u64 = 600_000_000;
@@ -75,9 +75,7 @@ async fn clock_that_is_set_while_a_spool_is_offline_shifts_no_time() {
     static IS_SET: AtomicBool = AtomicBool::new(false);
     let wall = || u64::from(IS_SET.load(Ordering::Relaxed)) * true_micros();
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("jobs").await.unwrap();
+    let (broker, client) = broker_with(&site, &["jobs"]).await;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("spool");
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -104,9 +102,7 @@ async fn clock_that_is_set_while_a_spool_is_offline_shifts_no_time() {
 #[quorate_tests::test]
 async fn start_in_the_near_future_delivers_no_earlier_record() {
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("orders").await.unwrap();
+    let (_broker, client) = broker_with(&site, &["orders"]).await;
     let start = true_time() + Duration::from_millis(500);
 
     let subscribing = client.subscribe("orders").from(Start::Time(start));

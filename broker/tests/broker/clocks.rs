@@ -3,12 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use quorate::{BrokerId, Client, MessageId, PartitionId, Receipt};
-use quorate_broker::{Broker, Environment, InitMode};
+use quorate_broker::Environment;
 use quorate_protocol::{Alarm, ClusterStatus};
-use quorate_tests::{ShiftedClock, eventually};
+use quorate_tests::{RunningBroker, ShiftedClock, eventually};
 
-use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::world::{Site, connect};
+use crate::world::{Site, connect, status_when};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -56,8 +55,8 @@ async fn lead(client: &Client, broker: BrokerId) {
 
 #[quorate_tests::test]
 async fn clock_that_is_hours_ahead_expires_no_message_id() {
-    let mut brokers = Brokers::new(3);
-    brokers.set_clock(2, ShiftedClock::ahead(5 * HOUR));
+    let mut brokers = Site::of(3);
+    brokers.options(2).clock = Some(ShiftedClock::ahead(5 * HOUR));
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     client
@@ -75,10 +74,10 @@ async fn clock_that_is_hours_ahead_expires_no_message_id() {
         assert_dated_now(&receipt);
     }
     for run in &runs {
-        let mut asked = brokers.client(run).await;
+        let mut asked = brokers.client(run.client).await;
         status_when(&mut asked, |status| skewed(status) == [2]).await;
     }
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
@@ -88,8 +87,7 @@ async fn clock_that_jumps_for_a_moment_dates_no_record() {
         clock: clock.clone(),
         ..site.environment()
     };
-    let start = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = Box::pin(start).await.unwrap();
+    let broker = site.start_in(environment).await;
     let mut asked = site.client(broker.client_address()).await;
     let client = connect(&site, broker.client_address()).await;
     client.admin().create_topic("orders").await.unwrap();

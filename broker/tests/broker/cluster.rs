@@ -8,9 +8,10 @@ use quorate_protocol::{
     ClusterStatus, DescribeTopic, ErrorCode, InitProducer, ListTopics, Op, PartitionId,
     ProducerGranted, Text, TopicDescription, TopicList, TopicSettings,
 };
+use quorate_tests::{BrokerSockets, RunningBroker};
 
-use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::client::{Client, create};
+use crate::world::{Site, status_when};
 
 /// Whether all brokers are up and all partitions have a leader and all replicas. A full disk of the
 /// machine does no harm.
@@ -46,19 +47,11 @@ async fn claim(client: &mut Client) -> ProducerGranted {
     quorate_protocol::Body::from_bytes(reply.body.as_bytes()).unwrap()
 }
 
-async fn clients(brokers: &Brokers, runs: &[BrokerRun]) -> Vec<Client> {
-    let mut clients = Vec::new();
-    for run in runs {
-        clients.push(brokers.client(run).await);
-    }
-    clients
-}
-
 #[quorate_tests::test]
 async fn every_broker_serves_metadata_and_changes_it() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
-    let mut clients = clients(&brokers, &runs).await;
+    let mut clients = brokers.clients(&runs).await;
     for (number, client) in clients.iter_mut().enumerate() {
         let name = format!("topic-{number}");
         client
@@ -94,12 +87,12 @@ async fn every_broker_serves_metadata_and_changes_it() {
         told.push(leaders.collect::<Vec<_>>());
     }
     assert!(told.iter().all(|leaders| *leaders == told[0]), "{told:?}");
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn command_takes_effect_once_when_the_leader_dies() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs: Vec<_> = brokers
         .start_cluster(3)
         .await
@@ -107,11 +100,11 @@ async fn command_takes_effect_once_when_the_leader_dies() {
         .map(Some)
         .collect();
     for round in 0u32..2 {
-        let mut watcher = brokers.client(runs[0].as_ref().unwrap()).await;
+        let mut watcher = brokers.client(runs[0].as_ref().unwrap().client).await;
         let status = status_when(&mut watcher, |status| status.metadata_leader.is_some()).await;
         let leader = status.metadata_leader.unwrap().get();
         let asked = usize::from(leader % 3);
-        let mut client = brokers.client(runs[asked].as_ref().unwrap()).await;
+        let mut client = brokers.client(runs[asked].as_ref().unwrap().client).await;
         let first = claim(&mut client).await;
         let claims = async {
             let mut epochs = vec![first.epoch.get()];
@@ -134,39 +127,51 @@ async fn command_takes_effect_once_when_the_leader_dies() {
         back.ready().await.unwrap();
         runs[usize::from(leader) - 1] = Some(back);
     }
-    runs.into_iter().flatten().for_each(BrokerRun::kill);
+    runs.into_iter().flatten().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn cluster_restarts_without_a_list_of_its_brokers() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
-    let mut client = brokers.client(&runs[2]).await;
+    let mut client = brokers.client(runs[2].client).await;
     client.create_topic("orders").await;
     status_when(&mut client, is_whole).await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
     let begin = |id| brokers.begin(id, InitMode::Open, &[]);
     let mut runs: Vec<_> = (1..=3).map(begin).collect();
     for run in &mut runs {
         run.ready().await.unwrap();
     }
-    let mut client = brokers.client(&runs[0]).await;
+    let mut client = brokers.client(runs[0].client).await;
     let status = status_when(&mut client, is_whole).await;
     assert_eq!(status.brokers.len(), 3);
     assert_eq!(describe(&mut client, "orders").await.partitions.len(), 1);
     // A drain waits for connected clients.
     drop(client);
-    runs.into_iter().for_each(BrokerRun::drain);
+    runs.into_iter().for_each(RunningBroker::drain);
+}
+
+fn move_to_new_addresses(brokers: &mut Site) {
+    let new = brokers
+        .sockets
+        .iter()
+        .map(|_| BrokerSockets::bind().unwrap());
+    brokers.sockets = new.collect();
+}
+
+fn exchange_addresses(brokers: &mut Site) {
+    brokers.sockets.rotate_left(1);
 }
 
 #[quorate_tests::test]
 async fn brokers_find_each_other_when_all_have_moved() {
-    let mut brokers = Brokers::new(3);
+    let mut brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
-    let mut client = brokers.client(&runs[2]).await;
+    let mut client = brokers.client(runs[2].client).await;
     client.create_topic("orders").await;
-    let moves = [Brokers::move_to_new_addresses, Brokers::exchange_addresses];
-    let [kill, drain] = [BrokerRun::kill, BrokerRun::drain];
+    let moves = [move_to_new_addresses, exchange_addresses];
+    let [kill, drain] = [RunningBroker::kill, RunningBroker::drain];
     // The last starts have no list: the metadata has the newest addresses. A start applies it only
     // up to the saved commit index, which can be a second old after a kill.
     let starts = [
@@ -186,19 +191,19 @@ async fn brokers_find_each_other_when_all_have_moved() {
         for run in &mut runs {
             run.ready().await.unwrap();
         }
-        client = brokers.client(&runs[0]).await;
+        client = brokers.client(runs[0].client).await;
     }
     status_when(&mut client, is_whole).await;
     assert_eq!(describe(&mut client, "orders").await.partitions.len(), 1);
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
-pub(crate) fn change(kind: ClusterChangeKind, broker: u16, brokers: &Brokers) -> ClusterChange {
+pub(crate) fn change(kind: ClusterChangeKind, broker: u16, brokers: &Site) -> ClusterChange {
     ClusterChange {
         kind,
         broker: BrokerId::new(broker),
         name: Text::clipped(&format!("broker-{broker}")),
-        address: Text::clipped(&brokers.peer_address(broker).to_string()),
+        address: Text::clipped(&brokers.sockets_of(broker).peer.to_string()),
         topic: Text::default(),
         partition: PartitionId::new(0),
         replicas: Bounded::default(),
@@ -208,9 +213,9 @@ pub(crate) fn change(kind: ClusterChangeKind, broker: u16, brokers: &Brokers) ->
 
 #[quorate_tests::test]
 async fn cluster_with_a_drained_broker_counts_as_in_sync() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
-    let mut client = brokers.client(&runs[0]).await;
+    let mut client = brokers.client(runs[0].client).await;
     client.create_topic("orders").await;
     status_when(&mut client, is_whole).await;
     let drain = change(ClusterChangeKind::DRAIN, 3, &brokers);
@@ -220,14 +225,14 @@ async fn cluster_with_a_drained_broker_counts_as_in_sync() {
         state(status, 3) == BrokerState::DRAINING && monitor.was_in_sync()
     })
     .await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn added_broker_joins_and_an_unknown_one_is_refused() {
-    let brokers = Brokers::new(2);
+    let brokers = Site::of(2);
     let runs = brokers.start_cluster(1).await;
-    let mut client = brokers.client(&runs[0]).await;
+    let mut client = brokers.client(runs[0].client).await;
     client.create_topic("orders").await;
     let mut joiner = brokers.begin(2, InitMode::Init, &[1]);
     // The new broker dials, and is refused because it is not in the cluster.
@@ -237,7 +242,7 @@ async fn added_broker_joins_and_an_unknown_one_is_refused() {
     let changed: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &add).await;
     assert!(changed.changed);
     joiner.ready().await.unwrap();
-    let mut at_joiner = brokers.client(&joiner).await;
+    let mut at_joiner = brokers.client(joiner.client).await;
     let status = status_when(&mut at_joiner, is_whole).await;
     assert_eq!(state(&status, 2), BrokerState::UP);
     assert_eq!(describe(&mut at_joiner, "orders").await.summary.replicas, 1);
@@ -246,17 +251,17 @@ async fn added_broker_joins_and_an_unknown_one_is_refused() {
         .await;
     assert_eq!(describe(&mut client, "both").await.summary.replicas, 2);
     joiner.kill();
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn broker_with_a_lost_disk_is_refused() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
-    let mut client = brokers.client(&runs[0]).await;
+    let mut client = brokers.client(runs[0].client).await;
     status_when(&mut client, is_whole).await;
     runs.pop().unwrap().kill();
-    fs::remove_dir_all(brokers.data_dir(3)).unwrap();
+    fs::remove_dir_all(brokers.files.data_dir(3)).unwrap();
     let impostor = brokers.begin(3, InitMode::Init, &[1, 2, 3]);
     let refused = |status: &ClusterStatus| {
         let mut alarms = status.alarms.iter();
@@ -267,5 +272,5 @@ async fn broker_with_a_lost_disk_is_refused() {
     assert_eq!(status.leaderless, 0);
     client.create_topic("orders").await;
     impostor.kill();
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }

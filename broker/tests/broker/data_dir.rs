@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_broker::InitMode;
 use quorate_protocol::{Credit, Kind, SlowPolicy, Start, StreamType, SubscribeParams, TopicId};
-use quorate_tests::SingleBroker;
+use quorate_tests::InProcess;
 
 use crate::client::Client;
 use crate::world::{Site, runtime};
@@ -358,7 +358,7 @@ fn open_to_others(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Starts and stops the broker, and returns its data directory.
-fn run_once(broker: &SingleBroker) -> PathBuf {
+fn run_once(broker: &InProcess) -> PathBuf {
     runtime().block_on(async {
         let running = broker.start().await;
         running.shut_down(Duration::from_secs(10)).await.unwrap();
@@ -369,7 +369,7 @@ fn run_once(broker: &SingleBroker) -> PathBuf {
 
 #[test]
 fn new_data_directory_is_closed_to_other_users() {
-    let broker = SingleBroker::of_cluster("test");
+    let broker = InProcess::single("test");
 
     let root = run_once(&broker);
 
@@ -378,7 +378,7 @@ fn new_data_directory_is_closed_to_other_users() {
 
 #[test]
 fn start_closes_an_existing_directory_and_keeps_its_group() {
-    let broker = SingleBroker::of_cluster("test");
+    let broker = InProcess::single("test");
     let root = run_once(&broker);
     set_mode(&root, 0o2775);
 
@@ -389,7 +389,7 @@ fn start_closes_an_existing_directory_and_keeps_its_group() {
 
 #[test]
 fn start_closes_only_its_own_entries_of_a_shared_directory() {
-    let broker = SingleBroker::of_cluster("test");
+    let broker = InProcess::single("test");
     let root = run_once(&broker);
     let own = ["g", "state"].map(|name| root.join(name));
     set_mode(&root, 0o1777);

@@ -3,14 +3,10 @@
 use quorate::{Client, Event, Group, Record, Start};
 use quorate_broker::Broker;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with};
 
 async fn start(site: &Site, topics: &[&str], jobs: &[&str]) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
-    for topic in topics {
-        client.admin().create_topic(topic).await.unwrap();
-    }
+    let (broker, client) = broker_with(site, topics).await;
     for job in jobs {
         let publish = client.publish("jobs", *job).key("till-7");
         publish.header("origin", "web").await.unwrap();

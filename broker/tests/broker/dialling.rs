@@ -4,15 +4,15 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_protocol::{ClusterStatus, TopicSettings};
-use quorate_tests::{Nat, eventually, eventually_every};
+use quorate_tests::{Nat, RunningBroker, eventually, eventually_every};
 
-use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::cluster::is_whole;
 use crate::monitor;
+use crate::world::{Site, status_when};
 
 /// Makes a change that needs both brokers.
-async fn change(brokers: &Brokers, run: &BrokerRun, topic: &str) {
-    let mut client = brokers.client(run).await;
+async fn change(brokers: &Site, run: &RunningBroker, topic: &str) {
+    let mut client = brokers.client(run.client).await;
     status_when(&mut client, is_whole).await;
     let settings = TopicSettings::default();
     client.create_topic_with(topic, 1, settings).await;
@@ -20,12 +20,12 @@ async fn change(brokers: &Brokers, run: &BrokerRun, topic: &str) {
 
 #[quorate_tests::test]
 async fn brokers_outlast_dead_flows_new_ports_and_reloads() {
-    let mut brokers = Brokers::new(2);
+    let mut brokers = Site::of(2);
     let mut nats = Vec::new();
     for (id, other) in [(1, 2), (2, 1)] {
-        let nat = Nat::start(brokers.peer_address(id)).await;
-        nat.kill_flow_of(brokers.peer_address(other));
-        brokers.advertise_peer(id, nat.address());
+        let nat = Nat::start(brokers.sockets_of(id).peer).await;
+        nat.kill_flow_of(brokers.sockets_of(other).peer);
+        brokers.set(id, "listeners.advertise_peer", &nat.address().to_string());
         nats.push(nat);
     }
     let runs = brokers.start_cluster(2).await;
@@ -41,9 +41,9 @@ async fn brokers_outlast_dead_flows_new_ports_and_reloads() {
     let other = runs[1].monitor.as_ref().unwrap();
     let accepted = "handshakes_total{plane=\"peer\",result=\"accepted\"}";
     let before = monitor::value(other, accepted);
-    let used = brokers.config(1, &[1, 2]).tls;
-    brokers.issue_certificate(1, Duration::from_secs(24 * 3_600));
-    let issued = brokers.config(1, &[1, 2]).tls;
+    let used = brokers.config_of(1, &[1, 2]).tls;
+    brokers.replace_certificate(1, Duration::from_secs(24 * 3_600));
+    let issued = brokers.config_of(1, &[1, 2]).tls;
     fs::copy(issued.key_file, used.key_file).unwrap();
     fs::copy(issued.cert_file, used.cert_file).unwrap();
     let has_retried = async || (nats[1].blocked_senders() >= 2).then_some(());
@@ -53,13 +53,13 @@ async fn brokers_outlast_dead_flows_new_ports_and_reloads() {
         let mut alarms = status.alarms.iter();
         alarms.any(|alarm| alarm.code.as_str() == "peer_refused")
     };
-    status_when(&mut brokers.client(&runs[0]).await, is_refused).await;
+    status_when(&mut brokers.client(runs[0].client).await, is_refused).await;
 
     nats.iter().for_each(|nat| nat.block_handshakes(false));
     // Seldom, because the NATs share this thread, and rendering the metrics takes long.
     let is_accepted = async || (monitor::value(other, accepted) > before).then_some(());
     eventually_every(Duration::from_secs(1), "the successor", is_accepted).await;
-    let mut client = brokers.client(&runs[0]).await;
+    let mut client = brokers.client(runs[0].client).await;
     status_when(&mut client, |status| !is_refused(status)).await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }

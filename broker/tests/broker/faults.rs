@@ -48,9 +48,7 @@ async fn panic_closes_only_its_own_connection() {
         }),
         ..machine
     };
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = site.start_in(environment).await;
     let mut victim = site.client(broker.client_address()).await;
     let mut other = site.client(broker.client_address()).await;
     let topic = other.create_topic("orders").await;
@@ -77,8 +75,7 @@ async fn panic_of_an_essential_task_ends_the_broker() {
     let gate = Arc::new(DiskGate::default());
     let mut environment = site.environment();
     environment.storage = gate.wrap(environment.storage);
-    let starting = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = starting.await.unwrap();
+    let broker = site.start_in(environment).await;
 
     gate.panic_at_reads();
     assert_eq!(broker.failed().await, Exit::EndpointDied);
@@ -338,9 +335,7 @@ async fn session_ends_with_its_certificate_after_a_notice() {
         until_two_seconds_before_the_end,
     ));
     let environment = Environment { clock, ..machine };
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = site.start_in(environment).await;
     let mut idle = site.client(broker.client_address()).await;
     assert!(idle.ack.session_deadline_ms <= 2_000);
     let mut client = site.client(broker.client_address()).await;

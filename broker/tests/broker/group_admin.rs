@@ -7,7 +7,6 @@ use quorate::{Client, ErrorCode, Message, Outcome, Record, Start};
 use quorate_broker::InitMode;
 use quorate_tests::eventually;
 
-use crate::brokers::Brokers;
 use crate::job_topic::{member, next, position, publish, start};
 use crate::monitor::until;
 use crate::world::{Site, connect};
@@ -30,7 +29,7 @@ async fn reject(joining: quorate::JoinGroup, count: u64) {
 
 #[quorate_tests::test]
 async fn partition_without_a_leader_fails_the_request() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();

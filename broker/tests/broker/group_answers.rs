@@ -13,12 +13,10 @@ use quorate_tests::eventually;
 use tracing::{Instrument, Span};
 
 use crate::journal::Journal;
-use crate::world::{Site, broker_and_client, connect};
+use crate::world::{Site, broker_and_client, broker_with, connect};
 
 async fn start(site: &Site, jobs: &[&str]) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
-    client.admin().create_topic("jobs").await.unwrap();
+    let (broker, client) = broker_with(site, &["jobs"]).await;
     for job in jobs {
         client.publish("jobs", *job).await.unwrap();
     }

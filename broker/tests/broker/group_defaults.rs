@@ -2,7 +2,7 @@
 
 use quorate::Client;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with, connect};
 
 const LIMIT: &str = "retry_attempts_max";
 const DEAD_LETTER: (&str, &str) = ("dead_letter", "failed");
@@ -26,9 +26,7 @@ async fn limit_of(client: &Client, group: &str) -> String {
 #[quorate_tests::test]
 async fn new_group_has_a_limit_only_with_dead_letters() {
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("jobs").await.unwrap();
+    let (_broker, client) = broker_with(&site, &["jobs"]).await;
 
     for (row, (named, limit)) in ROWS.into_iter().enumerate() {
         let created = format!("created-{row}");

@@ -7,7 +7,6 @@ use quorate::admin::ResetGroup;
 use quorate::{ErrorCode, Group, Message, Start};
 use quorate_tests::eventually;
 
-use crate::brokers::Brokers;
 use crate::job_topic::{member, next, position, publish, start};
 use crate::world::Site;
 
@@ -103,7 +102,7 @@ async fn owner_repeats_later_records_and_keeps_a_parked_one() {
 
 #[quorate_tests::test]
 async fn reset_of_one_partition_leaves_the_others() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();

@@ -2,10 +2,10 @@
 
 use quorate::{Client, Error, Group, Start};
 use quorate_broker::InitMode;
-use quorate_certs::Role;
+use quorate_tests::RunningBroker;
 
 use crate::access::assert_denied;
-use crate::brokers::{BrokerRun, Brokers};
+use crate::world::Site;
 
 const GROUP: &str = "billing";
 const OWNED: &str = "it belongs to client/billing";
@@ -14,13 +14,13 @@ const UNCLAIMED: &str = "it is kept for the first consumer of its topics";
 /// Every client may consume `orders`. `client/ops` may also alter it, and `client/other` may do
 /// everything with the topic `other`.
 struct Shop {
-    brokers: Brokers,
-    runs: Vec<BrokerRun>,
+    brokers: Site,
+    runs: Vec<RunningBroker>,
     admin: Client,
 }
 
 impl Shop {
-    async fn start(brokers: Brokers, count: u16) -> Self {
+    async fn start(brokers: Site, count: u16) -> Self {
         let runs = brokers.start_cluster(count).await;
         let admin = brokers.application(&runs).await;
         let rules = admin.admin().change_access().remove(1);
@@ -45,7 +45,7 @@ impl Shop {
 
     async fn client(&self, name: &str) -> Client {
         let (brokers, runs) = (&self.brokers, &self.runs);
-        brokers.application_of(runs, Role::Client, name).await
+        brokers.application_of(runs, name).await
     }
 
     async fn restart(&mut self) {
@@ -98,7 +98,7 @@ async fn assert_changes_all(client: &Client) {
 
 #[quorate_tests::test]
 async fn reader_of_the_topic_has_no_power_over_the_group() {
-    let mut shop = Shop::start(Brokers::new(1), 1).await;
+    let mut shop = Shop::start(Site::of(1), 1).await;
     let billing = shop.client("billing/1").await;
     let mut member = join(&billing, "orders").await.unwrap();
     let job = member.next().await.unwrap().unwrap();
@@ -116,7 +116,7 @@ async fn reader_of_the_topic_has_no_power_over_the_group() {
 
 #[quorate_tests::test]
 async fn looking_at_groups_suggests_no_right_that_the_client_lacks() {
-    let shop = Shop::start(Brokers::new(1), 1).await;
+    let shop = Shop::start(Site::of(1), 1).await;
 
     shop.client("web").await.admin().groups().await.unwrap();
 
@@ -126,7 +126,7 @@ async fn looking_at_groups_suggests_no_right_that_the_client_lacks() {
 
 #[quorate_tests::test]
 async fn application_and_those_who_alter_its_topics_change_the_group() {
-    let shop = Shop::start(Brokers::new(1), 1).await;
+    let shop = Shop::start(Site::of(1), 1).await;
     let creator = shop.client("billing/1").await;
 
     for name in ["billing", "billing/2", "ops"] {
@@ -139,7 +139,7 @@ async fn application_and_those_who_alter_its_topics_change_the_group() {
 
 #[quorate_tests::test]
 async fn rights_on_another_topic_do_not_open_the_group() {
-    let shop = Shop::start(Brokers::new(1), 1).await;
+    let shop = Shop::start(Site::of(1), 1).await;
     let _member = join(&shop.client("billing").await, "orders").await.unwrap();
     let other = shop.client("other").await;
 
@@ -151,7 +151,7 @@ async fn rights_on_another_topic_do_not_open_the_group() {
 
 #[quorate_tests::test]
 async fn rule_shares_the_group_until_it_is_removed() {
-    let shop = Shop::start(Brokers::new(1), 1).await;
+    let shop = Shop::start(Site::of(1), 1).await;
     let billing = shop.client("billing").await;
     let helper = shop.client("helper").await;
     let _owner = join(&billing, "orders").await.unwrap();
@@ -174,7 +174,7 @@ async fn rule_shares_the_group_until_it_is_removed() {
 
 #[quorate_tests::test]
 async fn group_of_an_administrator_belongs_to_the_first_consumer_of_its_topics() {
-    let mut shop = Shop::start(Brokers::new(1), 1).await;
+    let mut shop = Shop::start(Site::of(1), 1).await;
     join(&shop.admin, "orders").await.unwrap().close().await;
 
     assert_changes_nothing(&shop.client("web/ann").await, UNCLAIMED).await;
@@ -191,7 +191,7 @@ async fn group_of_an_administrator_belongs_to_the_first_consumer_of_its_topics()
 
 #[quorate_tests::test]
 async fn one_of_two_applications_that_start_together_gets_the_group() {
-    let shop = Shop::start(Brokers::new(3), 3).await;
+    let shop = Shop::start(Site::of(3), 3).await;
     let billing = shop.client("billing").await;
     let shipping = shop.client("shipping").await;
 
@@ -211,13 +211,13 @@ async fn one_of_two_applications_that_start_together_gets_the_group() {
 
 #[quorate_tests::test]
 async fn open_cluster_remembers_who_has_used_the_group_of_another() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let runs = brokers.start_cluster(1).await;
     let admin = brokers.application(&runs).await.admin();
     admin.create_topic("orders").await.unwrap();
 
     for name in ["billing", "helper"] {
-        let client = brokers.application_of(&runs, Role::Client, name).await;
+        let client = brokers.application_of(&runs, name).await;
         join(&client, "orders").await.unwrap().close().await;
     }
 

@@ -4,19 +4,18 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use quorate::{Client, ErrorCode, Group, GroupRecord, JoinGroup};
+use quorate::{Client, ErrorCode, JoinGroup};
 use quorate_broker::auth::{Principal, TrustDomain};
 use quorate_broker::{Broker, InitMode};
 
+use crate::job_topic::next;
 use crate::monitor::value;
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with};
 
 /// Each topic gets `jobs` records.
 async fn start(site: &Site, topics: &[&str], jobs: usize) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
+    let (broker, client) = broker_with(site, topics).await;
     for topic in topics {
-        client.admin().create_topic(topic).await.unwrap();
         for _ in 0..jobs {
             client.publish(topic, "job").await.unwrap();
         }
@@ -27,10 +26,6 @@ async fn start(site: &Site, topics: &[&str], jobs: usize) -> (Broker, Client) {
 fn worker(client: &Client, topics: &[&str]) -> JoinGroup {
     let joining = client.group("workers").topics(topics.iter().copied());
     joining.set("group.order", "none")
-}
-
-async fn next(group: &mut Group) -> GroupRecord {
-    group.next().await.unwrap().unwrap()
 }
 
 #[quorate_tests::test]

@@ -7,6 +7,7 @@ use quorate::{Client, Commit, ErrorCode, Group, GroupRecord, Message, Start};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 
+use crate::job_topic::next;
 use crate::world::{Site, connect};
 
 async fn start(site: &Site, partitions: u32) -> (Broker, Client) {
@@ -30,10 +31,6 @@ async fn publish(client: &Client, partition: u32, numbers: std::ops::Range<u64>)
 
 async fn join(client: &Client) -> Group {
     client.group("billing").topics(["orders"]).await.unwrap()
-}
-
-async fn next(group: &mut Group) -> GroupRecord {
-    group.next().await.unwrap().unwrap()
 }
 
 fn offset(record: &GroupRecord) -> u64 {

@@ -11,7 +11,6 @@ use quorate::{BatchReport, Client, End, ErrorCode, Message, MessageRef, ReportSi
 use quorate_protocol::{MessageId, OLDER_KEYS_MAX, partition_of_key};
 use quorate_tests::eventually;
 
-use crate::brokers::Brokers;
 use crate::job_topic::{member, next, publish, start};
 use crate::world::Site;
 
@@ -250,7 +249,7 @@ async fn atomic_batch_without_a_key_is_a_duplicate_after_each_change() {
 
 #[quorate_tests::test]
 async fn reset_group_gets_each_key_in_order_again() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     client

@@ -4,22 +4,12 @@ use std::time::Duration;
 
 use quorate::admin::{JobQuery, JobState};
 use quorate::{Client, Group, GroupRecord, Message, Start};
-use quorate_broker::Broker;
 use quorate_tests::eventually;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with};
 
 const ORDERS: [&str; 3] = ["partition", "key", "none"];
 const DAY: Duration = Duration::from_secs(86_400);
-
-async fn start(site: &Site) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
-    for topic in ["jobs", "failed"] {
-        client.admin().create_topic(topic).await.unwrap();
-    }
-    (broker, client)
-}
 
 async fn join(client: &Client, name: &str, order: &str, options: &[(&str, &str)]) -> Group {
     let joining = client
@@ -71,7 +61,7 @@ async fn remove_all(client: &Client) {
 async fn redriven_letter_reaches_only_its_group_with_its_id() {
     for order in ORDERS {
         let site = Site::new();
-        let (_broker, client) = start(&site).await;
+        let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
         let mut mail = join(&client, "mail", order, &[("group.dead_letter", "failed")]).await;
         let mut billing = join(&client, "billing", order, &[]).await;
         publish(&client, "customer", &["order"]).await;
@@ -115,7 +105,7 @@ async fn redriven_letter_reaches_only_its_group_with_its_id() {
 #[quorate_tests::test]
 async fn letter_of_an_earlier_release_gets_the_original_id() {
     let site = Site::new();
-    let (_broker, client) = start(&site).await;
+    let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
     let mut mail = join(&client, "mail", "none", &[("group.dead_letter", "failed")]).await;
     publish(&client, "customer", &["removed", "stored"]).await;
     let mut ids = Vec::new();
@@ -151,7 +141,7 @@ async fn letter_of_an_earlier_release_gets_the_original_id() {
 #[quorate_tests::test]
 async fn new_group_tries_a_job_until_it_succeeds() {
     let site = Site::new();
-    let (_broker, client) = start(&site).await;
+    let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
     publish(&client, "customer", &["order"]).await;
 
     for order in ORDERS {
@@ -167,7 +157,7 @@ async fn new_group_tries_a_job_until_it_succeeds() {
 #[quorate_tests::test]
 async fn failures_by_receipt_open_the_breaker_beside_a_long_job() {
     let site = Site::new();
-    let (_broker, client) = start(&site).await;
+    let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
     publish_many(&client, 40, Message::new("mail")).await;
     let mut group = join(
         &client,
@@ -199,7 +189,7 @@ async fn failures_by_receipt_open_the_breaker_beside_a_long_job() {
 async fn paused_group_finishes_its_job_and_gets_no_other() {
     for order in ORDERS {
         let site = Site::new();
-        let (_broker, client) = start(&site).await;
+        let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
         let admin = client.admin();
         let mut paused = join(&client, "paused", order, &[]).await;
         let mut other = join(&client, "other", order, &[]).await;
@@ -232,7 +222,7 @@ async fn paused_group_finishes_its_job_and_gets_no_other() {
 async fn hung_member_loses_its_work_and_can_return() {
     for order in ORDERS {
         let site = Site::new();
-        let (_broker, client) = start(&site).await;
+        let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
         publish(&client, "customer", &["first"]).await;
         let options = [("group.handle_timeout_ms", "300"), ("group.member", "hung")];
         let mut hung = join(&client, "billing", order, &options).await;
@@ -266,7 +256,7 @@ async fn hung_member_loses_its_work_and_can_return() {
 #[quorate_tests::test]
 async fn removed_jobs_are_counted_once_and_free_their_keys() {
     let site = Site::new();
-    let (broker, client) = start(&site).await;
+    let (broker, client) = broker_with(&site, &["jobs", "failed"]).await;
     publish(&client, "customer", &["parked", "retrying"]).await;
     let mut groups = Vec::new();
     for order in ORDERS {
@@ -320,7 +310,7 @@ async fn reopened_job_waits_for_the_running_one_of_its_key() {
         .flat_map(|action| [(action, false), (action, true)])
     {
         let site = Site::new();
-        let (_broker, client) = start(&site).await;
+        let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
         let admin = client.admin();
         publish(&client, "account", &["debit", "credit"]).await;
         let mut busy = join(&client, "bank", "key", &[]).await;
@@ -372,7 +362,7 @@ async fn reopened_job_waits_for_the_running_one_of_its_key() {
 #[quorate_tests::test]
 async fn backlog_of_one_key_stops_neither_others_nor_the_list() {
     let site = Site::new();
-    let (_broker, client) = start(&site).await;
+    let (_broker, client) = broker_with(&site, &["jobs", "failed"]).await;
     let producer = client
         .producer("jobs")
         .set("producer.compression", "none")

@@ -4,12 +4,10 @@ use quorate::admin::GroupPartition;
 use quorate::{Client, Group, GroupRecord, JoinGroup, Message};
 use quorate_broker::Broker;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with};
 
 pub(crate) async fn start(site: &Site, jobs: u64) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
-    client.admin().create_topic("jobs").await.unwrap();
+    let (broker, client) = broker_with(site, &["jobs"]).await;
     publish(&client, (0..jobs).map(|_| Message::new("x"))).await;
     (broker, client)
 }

@@ -6,11 +6,9 @@ use quorate::admin::JobState::{Delayed, Parked, Retrying, Running, Waiting};
 use quorate::admin::{Job, JobPage, JobQuery, JobState, RecordAddress};
 use quorate::{Client, ErrorCode, Message, Outcome, Storage};
 use quorate_broker::InitMode;
-use quorate_certs::Role;
 use quorate_protocol::TopicId;
 use quorate_tests::eventually;
 
-use crate::brokers::Brokers;
 use crate::job_topic::{member, next, position, publish, start};
 use crate::world::Site;
 
@@ -200,7 +198,7 @@ async fn nack_tells_whether_its_member_still_had_the_job() {
 
 #[quorate_tests::test]
 async fn receipts_are_answered_while_their_leader_is_down() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     client
@@ -266,7 +264,7 @@ async fn owner_ends_its_backoff_and_skips_a_finished_job() {
 
 #[quorate_tests::test]
 async fn changes_outlast_a_crash_and_end_receipts() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let mut runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -314,7 +312,7 @@ async fn changes_outlast_a_crash_and_end_receipts() {
 #[quorate_tests::test]
 async fn pages_merge_the_partitions_of_all_brokers_by_age() {
     const JOBS: u32 = 120;
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -354,7 +352,7 @@ async fn pages_merge_the_partitions_of_all_brokers_by_age() {
 
 #[quorate_tests::test]
 async fn monitor_sees_no_contents_and_changes_no_job() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -364,7 +362,7 @@ async fn monitor_sees_no_contents_and_changes_no_job() {
     publish(&client, [Message::new("x").key("alice")].into_iter()).await;
     let mut group = member(&client, "none").await.unwrap();
     next(&mut group).await.reject("alice has no account");
-    let monitor = brokers.application_of(&runs, Role::Client, "watch").await;
+    let monitor = brokers.application_of(&runs, "watch").await;
     for (viewer, is_hidden) in [(&client, false), (&monitor, true)] {
         let job = listed(viewer, "none", &[(0, Parked)]).await.remove(0);
         let parked = viewer.admin().list_parked("none", None).await.unwrap();

@@ -11,14 +11,12 @@ use quorate::{Client, Group, Message};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with};
 
 const KEYS: u64 = 10;
 
 async fn start(site: &Site, records: u64, compression: &str) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
-    client.admin().create_topic("jobs").await.unwrap();
+    let (broker, client) = broker_with(site, &["jobs"]).await;
     let producer = client
         .producer("jobs")
         .set("producer.compression", compression);

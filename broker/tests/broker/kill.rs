@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate::{Client, Delivery, End, Start};
 use quorate_broker::{Environment, InitMode};
 use quorate_storage::{Crash, SimulatedStorage};
-use quorate_tests::BrokerRun;
+use quorate_tests::RunningBroker;
 use tokio::sync::mpsc;
 
 use crate::world::{Site, connect};
@@ -14,11 +14,14 @@ const MESSAGES: usize = 3000;
 const MESSAGES_PER_LIFE: usize = 400;
 
 /// Starts a broker on a disk that loses unsynced data when the broker is killed.
-async fn start(site: &Site, storage: &Arc<SimulatedStorage>) -> BrokerRun {
+async fn start(site: &Site, storage: &Arc<SimulatedStorage>) -> RunningBroker {
     let storage = Arc::clone(storage);
-    let environment = |machine| Environment { storage, ..machine };
-    let mut run = BrokerRun::begin(site.config(), InitMode::Init, environment).unwrap();
-    run.ready().await.unwrap().unwrap();
+    let environment = |_| Environment {
+        storage,
+        ..Environment::machine()
+    };
+    let mut run = site.begin_with(1, InitMode::Init, &[], environment);
+    run.ready().await.unwrap();
     run
 }
 
@@ -49,7 +52,7 @@ async fn repeated_kills_lose_and_duplicate_no_acked_record() {
         let place = receipt.offset.map(|offset| offset.get());
         assert_eq!(place, u64::try_from(number).ok(), "each in its own place");
         if number % MESSAGES_PER_LIFE == MESSAGES_PER_LIFE / 2 {
-            broker.join().unwrap();
+            broker.kill();
             storage.crash(Crash::Seeded(runs));
             broker = start(&site, &storage).await;
             runs += 1;
@@ -67,5 +70,5 @@ async fn repeated_kills_lose_and_duplicate_no_acked_record() {
         assert_eq!(record.text(), Some(number.to_string().as_str()));
     }
     assert!(all.next().await.is_none());
-    broker.join().unwrap();
+    broker.kill();
 }

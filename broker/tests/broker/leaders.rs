@@ -8,16 +8,8 @@ use quorate_protocol::{
 };
 use quorate_tests::eventually;
 
-use crate::brokers::{BrokerRun, Brokers};
 use crate::client::Client;
-
-async fn clients(brokers: &Brokers, runs: &[BrokerRun]) -> Vec<Client> {
-    let mut clients = Vec::new();
-    for run in runs {
-        clients.push(brokers.client(run).await);
-    }
-    clients
-}
+use crate::world::Site;
 
 /// The only partition of `orders` as a broker describes it, once the broker knows its leader.
 async fn partition(client: &mut Client) -> (u64, PartitionInfo) {
@@ -48,9 +40,9 @@ async fn refusal(client: &Client, topic: TopicId, params: &ProduceParams) -> Str
 
 #[quorate_tests::test]
 async fn refused_stream_names_the_leader_on_every_broker() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
-    let mut clients = clients(&brokers, &runs).await;
+    let mut clients = brokers.clients(&runs).await;
     let topic = clients[0].create_topic("orders").await;
     let wanted = InitProducer {
         name: None,
@@ -81,15 +73,15 @@ async fn refused_stream_names_the_leader_on_every_broker() {
 
 #[quorate_tests::test]
 async fn drained_leader_redirects_producers_to_the_new_one() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
-    let mut clients = clients(&brokers, &runs).await;
+    let mut clients = brokers.clients(&runs).await;
     let topic = clients[0].create_topic("orders").await;
     let (_, before) = partition(&mut clients[0]).await;
     let old = before.leader.unwrap();
     let mut watching = clients.remove((place(old) + 1) % 3);
     let (epoch, _) = partition(&mut watching).await;
-    let mut leading = brokers.client(&runs[place(old)]).await;
+    let mut leading = brokers.client(runs[place(old)].client).await;
     let mut producer = leading.producer(topic).await;
     assert_eq!(producer.publish(&["a", "b"]).await, 0);
 
@@ -123,7 +115,7 @@ async fn drained_leader_redirects_producers_to_the_new_one() {
     let new = moving.await;
     leaving.join().unwrap();
     let at = place(new) - usize::from(new > old);
-    let mut client = brokers.client(&runs[at]).await;
+    let mut client = brokers.client(runs[at].client).await;
     let mut again = client.producer(topic).await;
     assert_eq!(again.publish(&["c"]).await, 2);
 }

@@ -7,31 +7,35 @@ use quorate_protocol::{
     Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind, ClusterChanged,
     ClusterStatus, ErrorCode, FEATURE_LEVELS, Op, PartitionId, Text,
 };
+use quorate_tests::RunningBroker;
 
-use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::client::Client;
+use crate::world::{Site, status_when};
 
 const NEWEST: u16 = *FEATURE_LEVELS.end();
 const OLDER: u16 = NEWEST - 1;
 
 /// Three brokers, each with the newest feature level or with the one before.
 struct Upgrade {
-    brokers: Brokers,
-    runs: BTreeMap<u16, BrokerRun>,
+    brokers: Site,
+    runs: BTreeMap<u16, RunningBroker>,
 }
 
 impl Upgrade {
     /// Starts a cluster at the older level.
     async fn start() -> Self {
-        let mut brokers = Brokers::new(3);
-        (1..=3).for_each(|id| brokers.set_newest_level(id, OLDER));
+        let mut brokers = Site::of(3);
+        for id in 1..=3 {
+            brokers.options(id).oldest_level = OLDER;
+            brokers.options(id).newest_level = OLDER;
+        }
         let runs = (1..).zip(brokers.start_cluster(3).await).collect();
         Self { brokers, runs }
     }
 
     /// Restarts a broker with this newest feature level.
     async fn restart(&mut self, id: u16, level: u16) -> Result<(), String> {
-        self.brokers.set_newest_level(id, level);
+        self.brokers.options(id).newest_level = level;
         if let Some(run) = self.runs.remove(&id) {
             run.kill();
         }
@@ -42,7 +46,7 @@ impl Upgrade {
     }
 
     async fn client(&self, id: u16) -> Client {
-        self.brokers.client(&self.runs[&id]).await
+        self.brokers.client(self.runs[&id].client).await
     }
 }
 
@@ -100,7 +104,7 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
     assert_eq!(status.feature_level, NEWEST);
 
     let mut client = upgrade.client(1).await;
-    let file = upgrade.brokers.data_dir(1).join("level");
+    let file = upgrade.brokers.files.data_dir(1).join("level");
     let is_stored = |text: String| text.starts_with(&NEWEST.to_string());
     status_when(&mut client, |_| {
         std::fs::read_to_string(&file).is_ok_and(is_stored)
@@ -109,7 +113,7 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
     let refused = upgrade.restart(1, OLDER).await.unwrap_err();
     let cause = format!("has feature level {NEWEST}, but this version supports at most {OLDER}");
     assert!(refused.contains(&cause), "{refused}");
-    upgrade.runs.into_values().for_each(BrokerRun::kill);
+    upgrade.runs.into_values().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
@@ -122,25 +126,25 @@ async fn cluster_without_topics_finalizes_its_upgrade_itself() {
     }
     let mut client = upgrade.client(1).await;
     status_when(&mut client, |status| status.feature_level == NEWEST).await;
-    upgrade.runs.into_values().for_each(BrokerRun::kill);
+    upgrade.runs.into_values().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn new_cluster_has_the_newest_feature_level() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     for run in &runs {
-        let mut client = brokers.client(run).await;
+        let mut client = brokers.client(run.client).await;
         let status = status_when(&mut client, |_| true).await;
         assert_eq!(status.feature_level, NEWEST);
     }
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn journal_is_used_on_a_disk_that_is_low_only_by_its_percentage() {
-    let mut brokers = Brokers::new(1);
-    brokers.set("storage.disk_warn_percent", "50");
+    let mut brokers = Site::of(1);
+    brokers.set_all("storage.disk_warn_percent", "50");
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     let create = client.admin().create_topic("orders").partitions(4);
@@ -151,6 +155,6 @@ async fn journal_is_used_on_a_disk_that_is_low_only_by_its_percentage() {
         let delivery = producer.send(message).await.unwrap();
         delivery.await.unwrap();
     }
-    let journal = brokers.data_dir(1).join("state/partitions-journal");
+    let journal = brokers.files.data_dir(1).join("state/partitions-journal");
     assert!(journal.exists());
 }

@@ -11,7 +11,6 @@ mod access;
 mod ack_levels;
 mod admin;
 mod bootstrap;
-mod brokers;
 mod certificates;
 mod client;
 mod client_clocks;

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use quorate_broker::InitMode;
-use quorate_certs::Issued;
+use quorate_certs::{Issued, Role};
 use quorate_protocol::{BrokerId, ErrorCode};
-use quorate_tests::{client_builder, eventually};
+use quorate_tests::{RunningBroker, client_builder, eventually};
 
-use crate::brokers::{BrokerRun, Brokers};
+use crate::client::Client;
+use crate::world::{Site, tls_of};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 #[quorate_tests::test]
 async fn replaced_broker_loses_its_rights_for_good() {
-    let mut brokers = Brokers::new(3);
+    let mut brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let first = runs[0].client.to_string();
     // The text of the refusal, or an empty one.
@@ -31,8 +32,11 @@ async fn replaced_broker_loses_its_rights_for_good() {
     };
     let old = brokers.certificate_of(3);
     answer_is(&old, "").await;
-    answer_is(&brokers.certificate_of_stranger(), "is not a member").await;
-    let open = brokers.client_as(3, &runs[0]).await;
+    let stranger = brokers.files.issue(Role::Broker, "stranger", |_| ());
+    answer_is(&stranger.unwrap(), "is not a member").await;
+    let mut as_broker = brokers.files.certificates.clone();
+    as_broker.admin = old.clone();
+    let open = Client::connect(tls_of(&as_broker), runs[0].client).await;
 
     runs.pop().unwrap().kill();
     let admin = brokers.application(&runs).await.admin();
@@ -44,11 +48,11 @@ async fn replaced_broker_loses_its_rights_for_good() {
     assert_eq!(code, ErrorCode::IDENTITY_REJECTED, "{text}");
     answer_is(&old, "is not a member").await;
 
-    std::fs::remove_dir_all(brokers.data_dir(3)).unwrap();
-    brokers.issue_certificate(3, DAY);
+    std::fs::remove_dir_all(brokers.files.data_dir(3)).unwrap();
+    brokers.replace_certificate(3, DAY);
     runs.push(brokers.begin(3, InitMode::Replace, &[1, 2, 3]));
     runs[2].ready().await.unwrap();
     answer_is(&brokers.certificate_of(3), "").await;
     answer_is(&old, "with the key of this certificate").await;
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }

@@ -1,7 +1,7 @@
 //! The account of memory: idle clients cost little, work waits, and no client holds everything.
 
 use futures_util::future::join_all;
-use quorate_broker::{Broker, Environment, InitMode};
+use quorate_broker::{Broker, Environment};
 use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::{
     AckLevel, ByteSize, ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Nack,
@@ -18,8 +18,7 @@ async fn small_broker(site: &Site) -> Broker {
         memory: ByteSize::new(24 << 20),
         ..site.environment()
     };
-    let start = Broker::start(site.config(), InitMode::Init, environment);
-    start.await.unwrap()
+    site.start_in(environment).await
 }
 
 async fn with_topic(site: &Site) -> (Broker, Client, TopicId) {

@@ -6,7 +6,6 @@ use quorate_broker::Monitor;
 use quorate_protocol::{AckLevel, ErrorCode, Op, Start, Until};
 use quorate_tests::eventually;
 
-use crate::brokers::Brokers;
 use crate::client::create;
 use crate::world::{Site, broker_and_client, connect};
 
@@ -191,9 +190,9 @@ async fn monitor_reports_that_its_broker_has_ended() {
 
 #[quorate_tests::test]
 async fn broker_without_a_majority_is_alive_but_not_ready() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
-    let mut client = brokers.client(&runs[0]).await;
+    let mut client = brokers.client(runs[0].client).await;
     let wanted = create("orders", 3, quorate_protocol::TopicSettings::default());
     client
         .ask::<quorate_protocol::TopicCreated>(Op::CREATE_TOPIC, &wanted)

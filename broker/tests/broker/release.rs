@@ -5,20 +5,14 @@ use std::time::{Duration, SystemTime};
 use quorate::{Client, Group, Message, Start};
 use quorate_tests::eventually;
 
-use crate::brokers::Brokers;
+use crate::job_topic;
+use crate::world::Site;
 
 /// Enough finished records for an alarm.
 const JOBS: usize = 1_000;
 
 async fn publish(client: &Client, count: usize, message: &Message) {
-    let producer = client.producer("jobs").await.unwrap();
-    let mut deliveries = Vec::new();
-    for _ in 0..count {
-        deliveries.push(producer.send(message.clone()).await.unwrap());
-    }
-    for delivery in deliveries {
-        delivery.await.unwrap();
-    }
+    job_topic::publish(client, std::iter::repeat_n(message.clone(), count)).await;
 }
 
 async fn join(client: &Client, name: &str, release: bool) -> Group {
@@ -61,7 +55,7 @@ async fn released(client: &Client, partition: u32) {
 
 #[quorate_tests::test]
 async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     client.admin().create_topic("jobs").await.unwrap();
@@ -81,7 +75,7 @@ async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
 
 #[quorate_tests::test]
 async fn delayed_record_that_keeps_a_queue_raises_an_alarm() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
     client.admin().create_topic("jobs").await.unwrap();
@@ -100,7 +94,7 @@ async fn delayed_record_that_keeps_a_queue_raises_an_alarm() {
 /// A partition is added on another broker while a group has no member.
 #[quorate_tests::test]
 async fn new_partition_waits_for_the_groups_of_other_brokers() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();

@@ -9,8 +9,7 @@ use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Authority, IssueRequest, Role};
 use quorate_tests::{PATIENCE, eventually, with_long_timeouts};
 
-use crate::brokers::status_when;
-use crate::world::{Site, connect};
+use crate::world::{Site, connect, status_when};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 

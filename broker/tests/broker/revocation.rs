@@ -9,9 +9,8 @@ use quorate::{Client, ErrorCode};
 use quorate_broker::audit::{AuditEvent, AuditLog};
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::Role;
-use quorate_tests::{client_builder, with_long_timeouts};
+use quorate_tests::{RunningBroker, client_builder, with_long_timeouts};
 
-use crate::brokers::Brokers;
 use crate::renewal::issue;
 use crate::world::{Site, connect};
 
@@ -128,14 +127,14 @@ async fn single_certificate_is_revoked_by_its_serial_number() {
 
 #[quorate_tests::test]
 async fn broker_without_contact_serves_clients_for_a_limited_time() {
-    let mut brokers = Brokers::new(3);
-    brokers.set("limits.metadata_silence_ms_max", "1500");
+    let mut brokers = Site::of(3);
+    brokers.set_all("limits.metadata_silence_ms_max", "1500");
     let mut runs = brokers.start_cluster(3).await;
     let last = runs.pop().unwrap();
     let client = brokers.application(std::slice::from_ref(&last)).await;
     client.admin().topics().await.unwrap();
     let mut events = client.events();
-    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
     let reason = loop {
         if let quorate::Event::Disconnected { address, error } = events.next().await.unwrap()
             && *address == last.client.to_string()
@@ -170,7 +169,7 @@ async fn client_with_new_files_outlasts_the_old_certificate() {
 
 #[quorate_tests::test]
 async fn revoked_client_learns_why_while_a_broker_is_down() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let create = client.admin().create_topic("orders").partitions(12);
@@ -189,24 +188,24 @@ async fn revoked_client_learns_why_while_a_broker_is_down() {
     let ending = tokio::time::timeout(Duration::from_secs(25), subscription.next());
     let ended = ending.await.unwrap().unwrap().unwrap_err();
     assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
-    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn broker_without_a_majority_renews_nothing() {
-    let mut brokers = Brokers::new(3);
-    let authorities = brokers.authorities();
-    brokers.set("authority.dir", authorities.to_str().unwrap());
+    let mut brokers = Site::of(3);
+    let authorities = brokers.authorities().to_owned();
+    brokers.set_all("authority.dir", authorities.to_str().unwrap());
     let mut runs = brokers.start_cluster(3).await;
     let last = runs.pop().unwrap();
     let client = brokers.application(std::slice::from_ref(&last)).await;
     client.renew_certificate().await.unwrap();
     let address = last.client.to_string();
-    let impatient = client_builder(brokers.administrator(), &address);
+    let impatient = client_builder(&brokers.files.certificates.admin, &address);
     let impatient = impatient.request_timeout(Duration::from_secs(2));
     let impatient = impatient.await.unwrap();
     // The last broker still believes in its leader.
-    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
     impatient.renew_certificate().await.unwrap_err();
     drop((client, impatient));
     last.kill();
@@ -215,9 +214,9 @@ async fn broker_without_a_majority_renews_nothing() {
 #[quorate_tests::test]
 async fn founders_close_a_new_cluster_and_no_other() {
     for (first, rules) in [("closed", 0), ("open", 1)] {
-        let mut brokers = Brokers::new(3);
+        let mut brokers = Site::of(3);
         for (access, mode) in [(first, InitMode::Init), ("closed", InitMode::Open)] {
-            brokers.set("node.initial_access", access);
+            brokers.set_all("node.initial_access", access);
             let mut runs = [1, 2, 3].map(|id| brokers.begin(id, mode, &[1, 2, 3]));
             for run in &mut runs {
                 run.ready().await.unwrap();
@@ -225,7 +224,7 @@ async fn founders_close_a_new_cluster_and_no_other() {
                 let listed = client.admin().access_rules().await.unwrap();
                 assert_eq!(listed.rules.len(), rules);
             }
-            runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+            runs.into_iter().for_each(RunningBroker::kill);
         }
     }
 }
@@ -252,8 +251,7 @@ async fn history_and_audit_log_say_who_did_what() {
         audit: Some(Arc::clone(&lines) as _),
         ..site.environment()
     };
-    let started = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = started.await.unwrap();
+    let broker = site.start_in(environment).await;
     let admin = connect(&site, broker.client_address()).await;
     admin
         .admin()

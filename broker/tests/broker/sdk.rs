@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{Client, End, ErrorKind, Message, MessageId, Outcome, Start};
 use quorate_broker::InitMode;
 
-use crate::world::{Site, connect};
+use crate::world::{Site, broker_with, connect};
 
 #[quorate_tests::test]
 async fn published_records_are_delivered_once_and_in_order() {
@@ -53,9 +53,7 @@ async fn published_records_are_delivered_once_and_in_order() {
 #[quorate_tests::test]
 async fn message_with_an_id_is_stored_once() {
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("orders").await.unwrap();
+    let (_broker, client) = broker_with(&site, &["orders"]).await;
     let id = MessageId::new(42);
     let first = client.publish("orders", "pay 5").id(id).await.unwrap();
     let second = client.publish("orders", "pay 5").id(id).await.unwrap();
@@ -66,9 +64,7 @@ async fn message_with_an_id_is_stored_once() {
 #[quorate_tests::test]
 async fn message_is_stored_only_at_the_expected_end() {
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("orders").await.unwrap();
+    let (_broker, client) = broker_with(&site, &["orders"]).await;
     let publish = |value: &'static str| client.publish("orders", value);
     publish("first").expect_end(0).await.unwrap();
     let refused = publish("late").expect_end(0).await.unwrap_err();
@@ -110,9 +106,7 @@ async fn count_up(client: &Client) {
 #[quorate_tests::test]
 async fn expected_end_loses_no_update_of_several_writers() {
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("counter").await.unwrap();
+    let (broker, client) = broker_with(&site, &["counter"]).await;
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..5 {
         let client = connect(&site, broker.client_address()).await;
@@ -133,9 +127,7 @@ async fn expected_end_loses_no_update_of_several_writers() {
 #[quorate_tests::test]
 async fn reader_returns_a_page_of_history() {
     let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("orders").await.unwrap();
+    let (_broker, client) = broker_with(&site, &["orders"]).await;
     for number in 0..20 {
         client.publish("orders", number.to_string()).await.unwrap();
     }
@@ -153,9 +145,7 @@ async fn reader_returns_a_page_of_history() {
 #[quorate_tests::test]
 async fn client_survives_a_restart_of_its_broker() {
     let site = Site::new().with_fixed_address();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    client.admin().create_topic("orders").await.unwrap();
+    let (broker, client) = broker_with(&site, &["orders"]).await;
     let producer = client.producer("orders").await.unwrap();
     let mut subscription = client
         .subscribe("orders")

@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Client, Compression, Message, MessageId};
 use quorate_broker::InitMode;
-use quorate_tests::{eventually, flip, read_all, topic};
+use quorate_tests::{RunningBroker, eventually, flip, read_all, topic};
 
-use crate::brokers::{BrokerRun, Brokers};
+use crate::world::Site;
 
 const VALUE_BYTES: usize = 400;
 const MESSAGES: usize = 8_000;
@@ -17,17 +18,17 @@ const ID_BYTES_MAX: usize = 32;
 
 /// One broker with one partition.
 struct FilledBroker {
-    brokers: Brokers,
-    runs: Vec<BrokerRun>,
+    brokers: Site,
+    runs: Vec<RunningBroker>,
     client: Client,
 }
 
 impl FilledBroker {
     async fn new(settings: &[(&str, &str)], batch_bytes: &str) -> Self {
-        Self::on(Brokers::new(1), settings, batch_bytes).await
+        Self::on(Site::of(1), settings, batch_bytes).await
     }
 
-    async fn on(brokers: Brokers, settings: &[(&str, &str)], batch_bytes: &str) -> Self {
+    async fn on(brokers: Site, settings: &[(&str, &str)], batch_bytes: &str) -> Self {
         let runs = brokers.start_cluster(1).await;
         let client = brokers.application(&runs).await;
         topic::create_with(&client, 1, settings).await;
@@ -65,7 +66,7 @@ impl FilledBroker {
     }
 
     /// On another thread, so that the client can answer the broker.
-    async fn stop(&mut self, how: fn(BrokerRun)) {
+    async fn stop(&mut self, how: fn(RunningBroker)) {
         let run = self.runs.remove(0);
         tokio::task::spawn_blocking(move || how(run)).await.unwrap();
     }
@@ -77,7 +78,7 @@ impl FilledBroker {
         let summary_bytes = summary.map_or(0, |file| fs::read(file).unwrap().len());
         let id_bytes = summary_bytes.min(MESSAGES * ID_BYTES_MAX);
 
-        let gate = self.brokers.new_disk_gate(1);
+        let gate = Arc::clone(self.brokers.options(1).gate.insert(Arc::default()));
         self.runs.push(self.brokers.begin(1, InitMode::Open, &[1]));
         self.runs[0].ready().await.unwrap();
 
@@ -92,7 +93,9 @@ impl FilledBroker {
                 .unwrap()
                 .map(|entry| entry.unwrap().path())
         };
-        let log = list(self.brokers.data_dir(1).join("g")).max().unwrap();
+        let log = list(self.brokers.files.data_dir(1).join("g"))
+            .max()
+            .unwrap();
         list(log).find(|path| path.to_string_lossy().ends_with(ending))
     }
 
@@ -113,7 +116,7 @@ async fn start_after_a_clean_stop_reads_less_than_a_fiftieth() {
     for (settings, batch_bytes) in kinds {
         let mut broker = FilledBroker::new(settings, batch_bytes).await;
         for _ in 0..2 {
-            broker.stop(BrokerRun::drain).await;
+            broker.stop(RunningBroker::drain).await;
             assert!(broker.start().await < 2, "{settings:?} {batch_bytes}");
         }
         broker.assert_whole().await;
@@ -124,9 +127,9 @@ async fn start_after_a_clean_stop_reads_less_than_a_fiftieth() {
 async fn group_keeps_its_position_through_each_kind_of_start() {
     let mut broker = FilledBroker::new(&[], "64KiB").await;
     let stops: [(fn(_), _); 3] = [
-        (BrokerRun::drain, 0..2),
-        (BrokerRun::kill, 99..110),
-        (BrokerRun::drain, 0..2),
+        (RunningBroker::drain, 0..2),
+        (RunningBroker::kill, 99..110),
+        (RunningBroker::drain, 0..2),
     ];
     for (offset, (stop, percent)) in (0..).zip(stops) {
         let group = broker.client.group("workers").topics(["orders"]);
@@ -147,20 +150,20 @@ async fn start_after_a_crash_reads_each_byte_once() {
     // Adds small entries, whose flushes raise the durable mark above the large ones.
     broker.assert_whole().await;
 
-    broker.stop(BrokerRun::kill).await;
+    broker.stop(RunningBroker::kill).await;
     assert!((99..105).contains(&broker.start().await));
     broker.assert_whole().await;
 }
 
 #[quorate_tests::test]
 async fn start_reads_the_log_if_the_summary_is_of_no_use() {
-    let mut brokers = Brokers::new(1);
-    brokers.set("storage.dedup_table_ids", "6000");
+    let mut brokers = Site::of(1);
+    brokers.set_all("storage.dedup_table_ids", "6000");
     let mut broker = FilledBroker::on(brokers, &[], "64KiB").await;
     eventually("a table of ids", async || broker.file(".ids")).await;
     // The partition adopts the table with its next entries.
     broker.assert_whole().await;
-    broker.stop(BrokerRun::drain).await;
+    broker.stop(RunningBroker::drain).await;
     let summary = broker.file("summary.tmp").unwrap();
     let outdated = fs::read(&summary).unwrap();
     let ids = broker.file(".ids").unwrap();
@@ -175,7 +178,7 @@ async fn start_reads_the_log_if_the_summary_is_of_no_use() {
         fault();
         assert!((99..105).contains(&broker.start().await));
         broker.assert_whole().await;
-        broker.stop(BrokerRun::drain).await;
+        broker.stop(RunningBroker::drain).await;
     }
 }
 
@@ -183,7 +186,7 @@ async fn start_reads_the_log_if_the_summary_is_of_no_use() {
 async fn clean_stop_adds_no_file_that_stays_open() {
     let mut broker = FilledBroker::new(&[], "64KiB").await;
 
-    broker.stop(BrokerRun::drain).await;
+    broker.stop(RunningBroker::drain).await;
 
     assert!(broker.file("summary.tmp").is_some());
     assert_eq!(broker.file(".ids"), None);
@@ -199,7 +202,7 @@ async fn stop_without_time_left_writes_no_summary() {
 #[quorate_tests::test]
 async fn damage_that_a_start_skips_is_found_and_never_served() {
     let mut broker = FilledBroker::new(&[], "64KiB").await;
-    broker.stop(BrokerRun::drain).await;
+    broker.stop(RunningBroker::drain).await;
     flip(&broker.file(".seg").unwrap(), 10_000);
     assert!(broker.start().await < 2);
 
@@ -212,13 +215,14 @@ async fn damage_that_a_start_skips_is_found_and_never_served() {
     })
     .await;
     let address = broker.runs[0].client.to_string();
-    let impatient = quorate_tests::client_builder(broker.brokers.administrator(), &address);
+    let impatient =
+        quorate_tests::client_builder(&broker.brokers.files.certificates.admin, &address);
     let impatient = impatient
         .set("client.request_timeout_ms", "2000")
         .await
         .unwrap();
     read_all(&impatient, "orders", 0).await.unwrap_err();
 
-    broker.stop(BrokerRun::drain).await;
+    broker.stop(RunningBroker::drain).await;
     assert_eq!(broker.file("summary.tmp"), None);
 }

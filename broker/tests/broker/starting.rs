@@ -1,11 +1,13 @@
 //! A broker whose replicas run, but that does not listen for clients yet.
 
+use std::sync::Arc;
+
 use quorate::admin::{BrokerState, ClusterHealth, ClusterStatus};
 use quorate::{BrokerId, Client, PartitionId};
 use quorate_broker::InitMode;
-use quorate_tests::{HeldStart, eventually, topic};
+use quorate_tests::{HeldStart, RunningBroker, eventually, topic};
 
-use crate::brokers::{BrokerRun, Brokers};
+use crate::world::Site;
 
 const SEEDS: [u16; 3] = [1, 2, 3];
 /// Replicas are opened eight at a time, so the start waits at the last partition.
@@ -19,12 +21,12 @@ async fn status_when(client: &Client, wanted: impl Fn(&ClusterStatus) -> bool) -
     .await
 }
 
-async fn stop(run: BrokerRun) {
+async fn stop(run: RunningBroker) {
     tokio::task::spawn_blocking(|| run.drain()).await.unwrap();
 }
 
-async fn cluster() -> (Brokers, Vec<BrokerRun>, Client) {
-    let brokers = Brokers::new(3);
+async fn cluster() -> (Site, Vec<RunningBroker>, Client) {
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs[..1]).await;
     topic::create(&client, PARTITIONS).await;
@@ -38,8 +40,9 @@ fn is_balanced(status: &ClusterStatus) -> bool {
         && brokers.all(|one| one.state == BrokerState::Up && one.leaders >= PARTITIONS / 3 - 1)
 }
 
-fn begin_third(brokers: &mut Brokers) -> (BrokerRun, HeldStart) {
-    let held = brokers.new_disk_gate(3).hold_start_after(OPENED as usize);
+fn begin_third(brokers: &mut Site) -> (RunningBroker, HeldStart) {
+    let gate = brokers.options(3).gate.insert(Arc::default());
+    let held = Arc::clone(gate).hold_start_after(OPENED as usize);
     (brokers.begin(3, InitMode::Open, &SEEDS), held)
 }
 
@@ -107,7 +110,7 @@ async fn starting_broker_passes_on_what_only_it_can_win() {
     let (mut brokers, mut runs, _) = cluster().await;
     stop(runs.remove(0)).await;
     publish_to_opened(&brokers.application(&runs).await, 0).await;
-    runs.drain(..).for_each(BrokerRun::kill);
+    runs.drain(..).for_each(RunningBroker::kill);
 
     let (_third, _held) = begin_third(&mut brokers);
     runs.push(brokers.begin(1, InitMode::Open, &SEEDS));

@@ -3,21 +3,20 @@
 
 use quorate::{Client, ErrorCode, Event, Group, Start};
 use quorate_broker::InitMode;
-use quorate_certs::Role;
-use quorate_tests::eventually;
+use quorate_tests::{RunningBroker, client_builder, eventually, servers};
 
 use crate::access::assert_denied;
-use crate::brokers::{BrokerRun, Brokers, connect};
+use crate::world::Site;
 
 /// Team A has the topics `a.*`, team B has `b.*`, and `report` may consume those of A.
 struct Teams {
-    brokers: Brokers,
-    runs: Vec<BrokerRun>,
+    brokers: Site,
+    runs: Vec<RunningBroker>,
     admin: Client,
 }
 
 impl Teams {
-    async fn start(brokers: Brokers, count: u16) -> Self {
+    async fn start(brokers: Site, count: u16) -> Self {
         let runs = brokers.start_cluster(count).await;
         let admin = brokers.application(&runs).await;
         let rules = admin.admin().change_access().remove(1);
@@ -52,9 +51,7 @@ impl Teams {
     }
 
     async fn client(&self, name: &str) -> Client {
-        self.brokers
-            .application_of(&self.runs, Role::Client, name)
-            .await
+        self.brokers.application_of(&self.runs, name).await
     }
 
     /// Always to one partition. A member that leaves soon may give its group no position in the
@@ -120,7 +117,7 @@ fn told(group: &Group) -> String {
 
 #[quorate_tests::test]
 async fn release_deletes_only_for_identities_that_may_delete() {
-    let teams = Teams::start(Brokers::new(1), 1).await;
+    let teams = Teams::start(Site::of(1), 1).await;
     let (a, b, report) = (
         teams.client("a/one").await,
         teams.client("b/one").await,
@@ -192,7 +189,7 @@ async fn release_deletes_only_for_identities_that_may_delete() {
 
 #[quorate_tests::test]
 async fn release_without_the_right_raises_an_alarm() {
-    let teams = Teams::start(Brokers::new(1), 1).await;
+    let teams = Teams::start(Site::of(1), 1).await;
     let (admin, report) = (teams.admin.admin(), teams.client("report").await);
     admin
         .create_group("workers")
@@ -222,7 +219,7 @@ async fn release_without_the_right_raises_an_alarm() {
 
 #[quorate_tests::test]
 async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
-    let mut teams = Teams::start(Brokers::new(1), 1).await;
+    let mut teams = Teams::start(Site::of(1), 1).await;
     let inbox = teams
         .admin
         .admin()
@@ -304,7 +301,7 @@ async fn assert_sees_team_a_only(ops: &quorate::admin::Admin) {
 
 #[quorate_tests::test]
 async fn team_sees_and_changes_only_its_own_groups() {
-    let teams = Teams::start(Brokers::new(3), 3).await;
+    let teams = Teams::start(Site::of(3), 3).await;
     let (a, ops, b) = (
         teams.client("a/one").await,
         teams.client("a/ops").await.admin(),
@@ -372,7 +369,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
 
 #[quorate_tests::test]
 async fn reserved_name_ends_the_members_of_others() {
-    let teams = Teams::start(Brokers::new(1), 1).await;
+    let teams = Teams::start(Site::of(1), 1).await;
     let (a, b) = (teams.client("a/one").await, teams.client("b/one").await);
     let mut intruder = join(&b, "a.workers", "b.orders", &[]).await.unwrap();
     let reserve = |actions| {
@@ -403,8 +400,9 @@ async fn reserved_name_ends_the_members_of_others() {
 
 #[quorate_tests::test]
 async fn broker_decides_for_the_caller_that_a_gateway_names() {
-    let teams = Teams::start(Brokers::new(1), 1).await;
-    let gateway = connect(&teams.runs, &teams.brokers.certificate_of(1)).await;
+    let teams = Teams::start(Site::of(1), 1).await;
+    let gateway = client_builder(&teams.brokers.certificate_of(1), &servers(&teams.runs));
+    let gateway = gateway.await.unwrap();
     let caller = gateway.on_behalf_of("client/a/one");
     caller.publish("a.jobs", "x").await.unwrap();
     let refusals = [

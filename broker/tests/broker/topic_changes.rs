@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use quorate::{BrokerId, Message, Position, Start};
 use quorate_protocol::{BrokerState, ClusterStatus};
-use quorate_tests::eventually;
+use quorate_tests::{RunningBroker, eventually};
 
-use crate::brokers::{BrokerRun, Brokers, status_when};
+use crate::world::{Site, status_when};
 
 /// Whether all brokers are up, and each partition has this many replicas, all in sync.
 fn has_replicas(status: &ClusterStatus, count: usize) -> bool {
@@ -20,7 +20,7 @@ fn has_replicas(status: &ClusterStatus, count: usize) -> bool {
 
 #[quorate_tests::test]
 async fn running_clients_use_and_follow_new_partitions() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -61,17 +61,17 @@ async fn running_clients_use_and_follow_new_partitions() {
         let record = resumed.next().await.unwrap().unwrap();
         assert!(seen.remove(record.text().unwrap()));
     }
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn topic_keeps_its_records_with_fewer_and_more_replicas() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
     admin.create_topic("orders").partitions(2).await.unwrap();
-    let mut watcher = brokers.client(&runs[0]).await;
+    let mut watcher = brokers.client(runs[0].client).await;
     let mut sent = 0;
     for replicas in [3, 1, 2, 3] {
         // A broker takes a replica again once it has removed the earlier one.
@@ -94,12 +94,12 @@ async fn topic_keeps_its_records_with_fewer_and_more_replicas() {
         let record = records.next().await.unwrap().unwrap();
         assert_eq!(record.text().unwrap(), number.to_string());
     }
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }
 
 #[quorate_tests::test]
 async fn cluster_with_a_topic_shrinks_to_one_broker() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
@@ -108,7 +108,7 @@ async fn cluster_with_a_topic_shrinks_to_one_broker() {
         .publish("orders", Message::new("kept"))
         .await
         .unwrap();
-    let mut watcher = brokers.client(&runs[0]).await;
+    let mut watcher = brokers.client(runs[0].client).await;
     for id in [3, 2] {
         status_when(&mut watcher, |status| has_replicas(status, id.into())).await;
         assert!(
@@ -131,5 +131,5 @@ async fn cluster_with_a_topic_shrinks_to_one_broker() {
         .unwrap();
     let record = records.next().await.unwrap().unwrap();
     assert_eq!(record.text().unwrap(), "kept");
-    runs.into_iter().for_each(BrokerRun::kill);
+    runs.into_iter().for_each(RunningBroker::kill);
 }

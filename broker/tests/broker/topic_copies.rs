@@ -9,27 +9,26 @@ use quorate::copy::{
 };
 use quorate::{Client, Compression, End, ErrorKind, Message, MessageId, Offset, Start};
 use quorate_broker::InitMode;
-use quorate_certs::Role;
 use quorate_protocol::{
     BatchBuilder, BatchIdentity, GroupId, HybridTime, ProducerEpoch, ProducerId, RecordDraft,
     Sequence, Stamp, StorageMode, Term, TopicId, TopicSettings,
 };
-use quorate_tests::eventually;
+use quorate_tests::{RunningBroker, eventually};
 
-use crate::brokers::{BrokerRun, Brokers};
+use crate::world::Site;
 
 struct CopySite {
-    brokers: Brokers,
-    runs: Vec<BrokerRun>,
+    brokers: Site,
+    runs: Vec<RunningBroker>,
     client: Client,
 }
 
 impl CopySite {
     async fn new(count: u16, settings: &[(&str, &str)]) -> Self {
-        let mut brokers = Brokers::new(count);
+        let mut brokers = Site::of(count);
         settings
             .iter()
-            .for_each(|(key, value)| brokers.set(key, value));
+            .for_each(|(key, value)| brokers.set_all(key, value));
         let runs = brokers.start_cluster(count).await;
         let client = brokers.application(&runs).await;
         Self {
@@ -658,12 +657,9 @@ async fn writer_continues_with_the_next_leader() {
 
 #[quorate_tests::test]
 async fn copies_need_an_administrator() {
-    let brokers = Brokers::new(1);
+    let brokers = Site::of(1);
     let runs = brokers.start_cluster(1).await;
-    let other = brokers
-        .application_of(&runs, Role::Client, "app")
-        .await
-        .copies();
+    let other = brokers.application_of(&runs, "app").await.copies();
     let site = CopySite {
         client: brokers.application(&runs).await,
         brokers,

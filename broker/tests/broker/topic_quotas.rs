@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use quorate::{Client, ErrorCode, Message, MessageId, Outcome, Start};
-use quorate_certs::Role;
-use quorate_tests::eventually;
+use quorate_tests::{RunningBroker, eventually};
 
-use crate::brokers::{BrokerRun, Brokers};
+use crate::world::Site;
 
 const MIB: u64 = 1 << 20;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -26,9 +25,9 @@ async fn assert_full(team: &Client, topic: &str) {
 }
 
 /// Waits until each broker knows whether the quota is full.
-async fn until_known(runs: &[BrokerRun], is_full: bool) {
+async fn until_known(runs: &[RunningBroker], is_full: bool) {
     let series = "quorate_quota_used_ratio{quota=\"topic:a.*\",limit=\"bytes\"} ";
-    let ratio = |run: &BrokerRun| {
+    let ratio = |run: &RunningBroker| {
         let metrics = run.monitor.as_ref().unwrap().metrics();
         let value = metrics.lines().find_map(|line| line.strip_prefix(series))?;
         Some(value.parse::<f64>().unwrap())
@@ -43,7 +42,7 @@ async fn until_known(runs: &[BrokerRun], is_full: bool) {
 
 #[quorate_tests::test]
 async fn full_quota_stops_only_the_new_records_of_its_team() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let root = brokers.application(&runs).await;
     let admin = root.admin();
@@ -64,7 +63,7 @@ async fn full_quota_stops_only_the_new_records_of_its_team() {
     for topic in ["a.big", "a.jobs", "b.x"] {
         admin.create_topic(topic).partitions(1).await.unwrap();
     }
-    let team = brokers.application_of(&runs, Role::Client, "a/web").await;
+    let team = brokers.application_of(&runs, "a/web").await;
     let own = team.admin().quotas().await.unwrap();
     assert_eq!(
         (own.quotas.len(), own.topic_quotas.len()),

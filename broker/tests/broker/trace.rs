@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{Message, Start};
+use quorate_broker::Environment;
 use quorate_broker::metrics::{Span, SpanSink};
-use quorate_broker::{Broker, Environment, InitMode};
 use quorate_tests::eventually;
 
 use crate::world::{Site, connect};
@@ -40,9 +40,7 @@ async fn sampled_message_has_publish_and_deliver_spans() {
         spans: Some(spans.clone()),
         ..site.environment()
     };
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = site.start_in(environment).await;
     let client = connect(&site, broker.client_address()).await;
     client
         .admin()

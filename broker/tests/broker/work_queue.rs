@@ -7,25 +7,18 @@ use quorate::{Client, Group, GroupRecord, Message};
 use quorate_broker::Broker;
 use quorate_tests::eventually;
 
-use crate::world::{Site, connect};
+use crate::job_topic;
+use crate::job_topic::next;
+use crate::world::{Site, broker_with, connect};
 
 async fn start(site: &Site, jobs: u64) -> (Broker, Client) {
-    let broker = site.start().await;
-    let client = connect(site, broker.client_address()).await;
-    client.admin().create_topic("jobs").await.unwrap();
+    let (broker, client) = broker_with(site, &["jobs"]).await;
     publish(&client, 0..jobs).await;
     (broker, client)
 }
 
 async fn publish(client: &Client, numbers: std::ops::Range<u64>) {
-    let producer = client.producer("jobs").await.unwrap();
-    let mut deliveries = Vec::new();
-    for number in numbers {
-        deliveries.push(producer.send(number.to_string()).await.unwrap());
-    }
-    for delivery in deliveries {
-        delivery.await.unwrap();
-    }
+    job_topic::publish(client, numbers.map(|n| Message::new(n.to_string()))).await;
 }
 
 async fn join(client: &Client) -> Group {
@@ -33,10 +26,6 @@ async fn join(client: &Client) -> Group {
     let joining = joining.set("group.order", "none");
     let joining = joining.session_timeout(Duration::from_secs(2));
     joining.await.unwrap()
-}
-
-async fn next(group: &mut Group) -> GroupRecord {
-    group.next().await.unwrap().unwrap()
 }
 
 #[quorate_tests::test]
@@ -253,11 +242,8 @@ async fn outage_of_a_worker_leaves_the_backlog_its_attempts() {
     let site = Site::new();
     let (_broker, client) = start(&site, 400).await;
     let mut group = join(&client).await;
-    let mut failed = BTreeSet::new();
     for _ in 0..18 {
-        let job = next(&mut group).await;
-        failed.insert(job.offset);
-        job.nack(None);
+        next(&mut group).await.nack(None);
     }
     // The worker is able to work again, and does so at once.
     let mut attempts = 0;
@@ -266,7 +252,6 @@ async fn outage_of_a_worker_leaves_the_backlog_its_attempts() {
         attempts += job.attempt();
         job.ack();
     }
-    assert!(failed.len() <= 18);
     assert_eq!(attempts, 400 + 18);
 }
 

@@ -1,16 +1,21 @@
-//! A broker with certificates and a data directory, and its clients.
+//! Brokers with certificates and data directories, and their clients.
 
 use std::net::SocketAddr;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_broker::Broker;
 use quorate_certs::{Initialised, Issued, Role};
-use quorate_tests::{SingleBroker, now, with_long_timeouts};
+use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
+use quorate_tests::{
+    InProcess, RunningBroker, broker_name, client_builder, eventually, now, servers,
+    with_long_timeouts,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tempfile::TempDir;
 
 use crate::client::Client;
 
@@ -22,21 +27,32 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// A broker, and clients that send it single frames.
+/// Brokers, and clients that send them single frames.
 #[derive(Clone)]
-pub(crate) struct Site(SingleBroker);
+pub(crate) struct Site(InProcess);
 
 impl Deref for Site {
-    type Target = SingleBroker;
+    type Target = InProcess;
 
-    fn deref(&self) -> &SingleBroker {
+    fn deref(&self) -> &InProcess {
         &self.0
     }
 }
 
+impl DerefMut for Site {
+    fn deref_mut(&mut self) -> &mut InProcess {
+        &mut self.0
+    }
+}
+
 impl Site {
+    /// Prepares `count` brokers and starts none.
+    pub(crate) fn of(count: u16) -> Self {
+        Self(InProcess::of(count))
+    }
+
     pub(crate) fn new() -> Self {
-        Self(SingleBroker::of_cluster("test"))
+        Self(InProcess::single("test"))
     }
 
     /// A site with these settings instead of the defaults.
@@ -66,6 +82,15 @@ impl Site {
             request.out = Some(self.files.dir.path().join("renewed"));
         });
         issued.unwrap()
+    }
+
+    /// Issues a certificate with another lifetime to a broker, for its next start.
+    pub(crate) fn replace_certificate(&mut self, id: u16, lifetime: Duration) {
+        let issued = self.files.issue(Role::Broker, &broker_name(id), |request| {
+            request.ttl = Some(lifetime);
+            request.out = Some(self.files.dir.path().join(format!("certificate-{id}")));
+        });
+        self.files_mut().certificates.brokers[usize::from(id) - 1] = issued.unwrap();
     }
 
     pub(crate) fn now(&self) -> SystemTime {
@@ -104,6 +129,28 @@ impl Site {
     /// A connected and greeted client.
     pub(crate) async fn client(&self, address: SocketAddr) -> Client {
         Client::connect(self.tls(), address).await
+    }
+
+    /// Such a client at each of these brokers.
+    pub(crate) async fn clients(&self, runs: &[RunningBroker]) -> Vec<Client> {
+        let mut clients = Vec::new();
+        for run in runs {
+            clients.push(self.client(run.client).await);
+        }
+        clients
+    }
+
+    /// The Rust client at these brokers, with a new certificate of a client with this name.
+    pub(crate) async fn application_of(
+        &self,
+        runs: &[RunningBroker],
+        name: &str,
+    ) -> quorate::Client {
+        let out = Some(TempDir::new_in(&self.files.dir).unwrap().keep());
+        let issued = self.files.issue(Role::Client, name, |new| new.out = out);
+        client_builder(&issued.unwrap(), &servers(runs))
+            .await
+            .unwrap()
     }
 }
 
@@ -144,4 +191,29 @@ pub(crate) async fn connect(site: &Site, address: SocketAddr) -> quorate::Client
         .cert_file(cert)
         .key_file(key);
     builder.await.unwrap()
+}
+
+/// A broker with these topics, and the Rust client.
+pub(crate) async fn broker_with(site: &Site, topics: &[&str]) -> (Broker, quorate::Client) {
+    let broker = site.start().await;
+    let client = connect(site, broker.client_address()).await;
+    for topic in topics {
+        client.admin().create_topic(topic).await.unwrap();
+    }
+    (broker, client)
+}
+
+/// Waits until the status of the cluster meets a condition, and returns it.
+pub(crate) async fn status_when(
+    client: &mut Client,
+    wanted: impl Fn(&ClusterStatus) -> bool,
+) -> ClusterStatus {
+    let request = ClusterStatusRequest {
+        partitions: true,
+        after: None,
+    };
+    eventually("the wanted status", async || {
+        Some(client.ask(Op::CLUSTER_STATUS, &request).await).filter(&wanted)
+    })
+    .await
 }

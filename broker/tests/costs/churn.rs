@@ -11,7 +11,7 @@ use quorate::admin::GatewayTokenKind;
 use quorate::{Client, Group, Producer, Storage, Subscription};
 use quorate_broker::Broker;
 use quorate_certs::SigningRequest;
-use quorate_tests::{SingleBroker, eventually};
+use quorate_tests::{InProcess, eventually};
 
 use crate::{HEAP, TURN, connect, join};
 
@@ -50,7 +50,7 @@ struct Resources {
 type IdleHandles = (Producer, Subscription, Group);
 
 struct Churn {
-    site: SingleBroker,
+    site: InProcess,
     broker: Broker,
     client: Client,
     signing_request: String,
@@ -68,7 +68,7 @@ fn bytes_in(dir: &Path) -> u64 {
 
 impl Churn {
     async fn start() -> Self {
-        let site = SingleBroker::of_cluster("test");
+        let site = InProcess::single("test");
         let site = site.with_setting(
             "authority.dir",
             site.files.certificates.dir.to_str().unwrap(),

@@ -22,7 +22,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate::{Client, Group, Start};
 use quorate_broker::Broker;
-use quorate_tests::{PATIENCE, SingleBroker};
+use quorate_tests::{InProcess, PATIENCE};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use tokio::sync::Mutex;
 
@@ -74,7 +74,7 @@ struct Counts {
 
 /// A broker, and the client whose operations are counted.
 struct Probe {
-    site: SingleBroker,
+    site: InProcess,
     broker: Broker,
     client: Client,
     worker: Group,
@@ -82,7 +82,7 @@ struct Probe {
     changes: u64,
 }
 
-async fn connect(site: &SingleBroker, broker: &Broker) -> Client {
+async fn connect(site: &InProcess, broker: &Broker) -> Client {
     let builder = site.builder(broker.client_address());
     builder.request_timeout(PATIENCE).await.unwrap()
 }
@@ -99,7 +99,7 @@ async fn join(client: &Client, group: &str, topic: &str, order: &str) -> Group {
 
 impl Probe {
     async fn start() -> Self {
-        let site = SingleBroker::of_cluster("test");
+        let site = InProcess::single("test");
         let broker = site.start().await;
         let client = connect(&site, &broker).await;
         for topic in ["events", "jobs", "backlog", "shared"] {

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Client, End, ErrorCode, Message, Record, Start};
+use quorate_broker::Broker;
 use quorate_broker::clock::Clock;
-use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Issued, Role};
 use quorate_tests::{
-    DiskGate, PATIENCE, SingleBroker, client_builder, eventually_every, long_timeout_variables,
+    DiskGate, InProcess, PATIENCE, client_builder, eventually_every, long_timeout_variables,
 };
 use tokio::process::Command;
 
@@ -23,7 +23,7 @@ use crate::site::Ran;
 pub(crate) const FILLER: &str = "filler";
 
 pub(crate) struct Estate {
-    template: SingleBroker,
+    template: InProcess,
     clusters: Cell<u32>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
     pub(crate) name: String,
     pub(crate) client: Client,
     broker: Broker,
-    settings: SingleBroker,
+    settings: InProcess,
 }
 
 /// A clock that is this many microseconds ahead.
@@ -51,7 +51,7 @@ impl Clock for Ahead {
 
 impl Estate {
     pub(crate) fn new() -> Self {
-        let template = SingleBroker::of_cluster("prod");
+        let template = InProcess::single("prod");
         Self {
             template: template.with_setting("storage.segment_bytes", "1MiB"),
             clusters: Cell::new(0),
@@ -103,8 +103,7 @@ impl Estate {
         let mut environment = settings.environment();
         environment.clock = Arc::new(Ahead(environment.clock, ahead_us));
         environment.storage = gate.wrap(environment.storage);
-        let started = Broker::start(settings.config(), InitMode::Init, environment);
-        let broker = Box::pin(started).await.unwrap();
+        let broker = settings.start_in(environment).await;
         let cluster = Cluster {
             name,
             client: settings.builder(broker.client_address()).await.unwrap(),

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Client, Message, Storage};
-use quorate_broker::{Broker, Environment, InitMode};
+use quorate_broker::Environment;
 use quorate_copy::{BackupJob, CopyProgress, SourceCluster, Store};
-use quorate_tests::{PATIENCE, SingleBroker, SmallDisk, could_not_run};
+use quorate_tests::{InProcess, PATIENCE, SmallDisk, could_not_run};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::estate::Ahead;
@@ -124,7 +124,7 @@ async fn full_store_is_freed_by_keep() {
 
 const AHEAD_US: u64 = 2 * 3_600_000_000;
 
-async fn open_job(client: &Client, broker: &SingleBroker, progress: &CopyProgress) -> BackupJob {
+async fn open_job(client: &Client, broker: &InProcess, progress: &CopyProgress) -> BackupJob {
     let source = SourceCluster::new(client, None, None, progress.clone());
     let store = Store::directory(broker.files.dir.path().join("backup"));
     let job = BackupJob::open(source, store).await.unwrap();
@@ -133,7 +133,7 @@ async fn open_job(client: &Client, broker: &SingleBroker, progress: &CopyProgres
 
 #[quorate_tests::test]
 async fn times_follow_the_cluster_and_keep_both_clocks() {
-    let (settings, progress) = (SingleBroker::of_cluster("prod"), CopyProgress::default());
+    let (settings, progress) = (InProcess::single("prod"), CopyProgress::default());
     let broker = settings.start().await;
     let client = settings.builder(broker.client_address()).await.unwrap();
     client
@@ -157,13 +157,7 @@ async fn times_follow_the_cluster_and_keep_both_clocks() {
 
     let mut environment: Environment = settings.environment();
     environment.clock = Arc::new(Ahead(environment.clock, AHEAD_US));
-    let broker = Box::pin(Broker::start(
-        settings.config(),
-        InitMode::Init,
-        environment,
-    ))
-    .await
-    .unwrap();
+    let broker = settings.start_in(environment).await;
     let client = settings.builder(broker.client_address()).await.unwrap();
     let mut job = open_job(&client, &settings, &progress).await;
     let after = job.round(false).await.unwrap().unwrap();

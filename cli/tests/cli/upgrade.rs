@@ -1,21 +1,16 @@
 //! This command with brokers of the previous version.
 
-use quorate_broker::{Broker, Environment, InitMode};
 use quorate_protocol::FEATURE_LEVELS;
-use quorate_tests::{PATIENCE, SingleBroker, client_options, client_variables};
+use quorate_tests::{InProcess, PATIENCE, client_options, client_variables};
 
 use crate::process::{CommandOutput, Home};
 
 /// Runs `cluster finalize` with a broker that supports at most this feature level.
 async fn finalize_at(newest_level: u16) -> CommandOutput {
-    let single = SingleBroker::of_cluster("prod");
-    let environment = Environment {
-        oldest_level: newest_level,
-        newest_level,
-        ..single.environment()
-    };
-    let start = Broker::start(single.config(), InitMode::Init, environment);
-    let broker = Box::pin(start).await.unwrap();
+    let mut single = InProcess::single("prod");
+    single.options(1).oldest_level = newest_level;
+    single.options(1).newest_level = newest_level;
+    let broker = single.start().await;
     let address = broker.client_address().to_string();
     let options = client_options(&single.files.certificates.admin, &address);
     let home = Home::new();

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_broker::Broker;
-use quorate_tests::{SingleBroker, client_options, client_variables};
+use quorate_tests::{InProcess, client_options, client_variables};
 use tokio::runtime::Runtime;
 
 /// A broker with its own runtime. It stops when this value is dropped.
@@ -13,12 +13,12 @@ pub(crate) struct TestBroker {
     runtime: Runtime,
     broker: Option<Broker>,
     address: String,
-    single: SingleBroker,
+    single: InProcess,
 }
 
 impl TestBroker {
     pub(crate) fn new() -> Self {
-        let single = SingleBroker::of_cluster("test");
+        let single = InProcess::single("test");
         let single = single.with_setting("limits.auto_create_partitions", "1");
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().unwrap();

@@ -5,10 +5,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorate::Client;
-use quorate_broker::{Environment, InitMode};
 use quorate_tests::{
-    BrokerRun, BrokerSockets, ClusterFiles, ClusterPlan, ShiftedClock, SyncFault, client_builder,
-    client_options, client_variables, could_not_run, eventually,
+    ClusterPlan, InProcess, ShiftedClock, SyncFault, client_options, client_variables,
+    could_not_run, eventually, servers,
 };
 use tempfile::TempDir;
 
@@ -154,33 +153,15 @@ async fn c_clients_keep_their_guarantees_in_a_rolling_restart() {
 /// The brokers run in this process, because a test cannot set the clock of another one.
 #[quorate_tests::test]
 async fn c_clients_keep_their_guarantees_when_a_clock_is_wrong() {
-    let files = ClusterFiles::of(3).unwrap();
-    let sockets = [1, 2, 3].map(|_| BrokerSockets::bind().unwrap());
+    let mut brokers = InProcess::of(3);
     let clocks = [1, 2, 3].map(|_| ShiftedClock::ahead(Duration::ZERO));
-    let peers: Vec<_> = (1..)
-        .zip(sockets.iter().map(|one| one.peer.to_string()))
-        .collect();
-
-    let mut runs = Vec::new();
-    for ((id, sockets), clock) in (1..).zip(&sockets).zip(&clocks) {
-        let config = files.config(id, &peers, &sockets.settings()).unwrap();
-        let environment = |machine| Environment {
-            clock: clock.clone(),
-            ..sockets.install(machine)
-        };
-        runs.push(BrokerRun::begin(config, InitMode::Init, environment).unwrap());
-    }
-    for run in &mut runs {
-        run.ready().await.unwrap().unwrap();
+    for (id, clock) in (1..).zip(&clocks) {
+        brokers.options(id).clock = Some(clock.clone());
     }
 
-    let servers = sockets
-        .each_ref()
-        .map(|one| one.client.to_string())
-        .join(",");
-    let admin = &files.certificates.admin;
-    let client = client_builder(admin, &servers).await.unwrap();
-    let application = Application::start(client, client_options(admin, &servers)).await;
+    let runs = brokers.start_cluster(3).await;
+    let options = client_options(&brokers.files.certificates.admin, &servers(&runs));
+    let application = Application::start(brokers.application(&runs).await, options).await;
 
     let leader = application.leader().await;
     clocks[usize::from(leader) - 1].shift(Duration::from_hours(5));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_broker::config::Config;
 use quorate_broker::{Broker, InitMode};
-use quorate_tests::SingleBroker;
+use quorate_tests::InProcess;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 
 use crate::compilers::{CC, program_file};
@@ -56,7 +56,7 @@ fn named(kind: &str) -> CertificateParams {
 
 #[quorate_tests::test]
 fn c_and_python_get_the_principal_of_each_kind_of_name() {
-    let (single, dir) = (SingleBroker::of_cluster("test"), support::scratch());
+    let (single, dir) = (InProcess::single("test"), support::scratch());
     let made = &single.files.certificates;
     let read = |path: &std::path::Path| fs::read_to_string(path).unwrap();
     let cas = dir.path().join("cas.pem");

@@ -19,7 +19,7 @@ use quorate_net::RevocationLists;
 use quorate_net::clients::ClientRegistry;
 use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{Access, Permission};
-use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker, with_long_timeouts};
+use quorate_tests::{ClusterFiles, InProcess, PATIENCE, with_long_timeouts};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// A token of `client/till`, and its SHA-256.
@@ -44,7 +44,7 @@ impl TestServer {
 
     /// Puts the gateway in front of the cluster of `cluster`, if given, instead of its own broker.
     pub(crate) async fn in_front_of(limits: Limits, cluster: Option<Client>) -> Self {
-        let single = SingleBroker::of_cluster("test")
+        let single = InProcess::single("test")
             .with_setting("node.name", "one")
             .with_setting("node.threads", "4");
         let (config, dir) = (single.config(), &single.files.dir);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::{ErrorKind, Event, Outcome, Start, State};
 use quorate_broker::InitMode;
-use quorate_tests::BrokerRun;
+use quorate_tests::RunningBroker;
 
 use crate::setup::BrokerFiles;
 
@@ -116,16 +116,16 @@ async fn order_is_kept_over_many_broker_restarts() {
 }
 
 /// Starts a broker in a thread of its own, so that it can stop without closing its connections.
-async fn start_in_thread(files: &BrokerFiles) -> BrokerRun {
-    let mut run = BrokerRun::begin(files.config(), InitMode::Init, |machine| machine).unwrap();
-    run.ready().await.unwrap().unwrap();
+async fn start_in_thread(files: &BrokerFiles) -> RunningBroker {
+    let mut run = files.begin(1, InitMode::Init, &[]);
+    run.ready().await.unwrap();
     run
 }
 
 #[quorate_tests::test]
 async fn no_message_is_lost_or_repeated_when_a_broker_vanishes() {
     let files = BrokerFiles::new().with_fixed_address();
-    let mut broker = start_in_thread(&files).await;
+    let broker = start_in_thread(&files).await;
     let client = files.client(files.fixed_address()).await;
     let producer = client.producer("orders").await.unwrap();
     let mut deliveries = Vec::new();
@@ -133,7 +133,7 @@ async fn no_message_is_lost_or_repeated_when_a_broker_vanishes() {
         deliveries.push(producer.send(n.to_string()).await.unwrap());
         tokio::task::yield_now().await;
     }
-    broker.join().unwrap();
+    broker.kill();
     for n in 500..1000u32 {
         deliveries.push(producer.send(n.to_string()).await.unwrap());
     }

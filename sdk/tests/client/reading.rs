@@ -5,15 +5,7 @@ use std::time::Duration;
 use quorate::{Client, Cursor, End, ErrorKind, Event, Message, Page, Start};
 use quorate_tests::now;
 
-use crate::setup::{BrokerFiles, broker_and_client};
-
-async fn publish(client: &Client, numbers: std::ops::Range<u32>) {
-    let producer = client.producer("orders").await.unwrap();
-    for n in numbers {
-        producer.send(n.to_string()).await.unwrap().detach();
-    }
-    producer.flush().await.unwrap();
-}
+use crate::setup::{BrokerFiles, broker_and_client, publish};
 
 fn numbers(page: &Page) -> Vec<u32> {
     let texts = page.records.iter().map(|record| record.text().unwrap());
@@ -23,7 +15,7 @@ fn numbers(page: &Page) -> Vec<u32> {
 #[quorate_tests::test]
 async fn consecutive_pages_have_every_record_once() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..100).await;
+    publish(&client, "orders", 0..100).await;
     let mut page = client.read("orders").limit(30).await.unwrap();
     let mut all = numbers(&page);
     let mut sizes = vec![page.records.len()];
@@ -41,9 +33,9 @@ async fn consecutive_pages_have_every_record_once() {
 #[quorate_tests::test]
 async fn page_has_exactly_the_requested_range() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..50).await;
+    publish(&client, "orders", 0..50).await;
     let middle = now();
-    publish(&client, 50..100).await;
+    publish(&client, "orders", 50..100).await;
     let read = || client.read("orders").limit(1000);
     let cases = [
         (read().offsets(20..30), 20..30),
@@ -65,7 +57,7 @@ async fn page_has_exactly_the_requested_range() {
 #[quorate_tests::test]
 async fn stream_of_pages_has_every_record_once() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..100).await;
+    publish(&client, "orders", 0..100).await;
     let mut stream = client.read("orders").limit(7).stream();
     let mut count = 0;
     while let Some(record) = stream.next().await {
@@ -78,7 +70,7 @@ async fn stream_of_pages_has_every_record_once() {
 #[quorate_tests::test]
 async fn stream_of_pages_continues_after_a_dropped_call() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..10).await;
+    publish(&client, "orders", 0..10).await;
     let mut stream = client.read("orders").limit(5).stream();
     for expected in 0..10 {
         // The page cannot arrive within no time.
@@ -110,12 +102,12 @@ async fn missing_topic_and_offset_are_errors() {
 #[quorate_tests::test]
 async fn cursor_of_a_deleted_topic_is_refused_by_the_next() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..20).await;
+    publish(&client, "orders", 0..20).await;
     let page = client.read("orders").limit(5).await;
     let old = page.unwrap().next.unwrap().to_string();
     let admin = client.admin();
     admin.delete_topic("orders").await.unwrap();
-    publish(&client, 0..20).await;
+    publish(&client, "orders", 0..20).await;
     let read = client.read("orders").set("read.cursor", &old);
     let error = read.clone().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopicMismatch);
@@ -134,7 +126,7 @@ async fn cursor_of_a_deleted_topic_is_refused_by_the_next() {
 #[quorate_tests::test]
 async fn pages_are_not_limited_by_the_rate_of_streams() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..1).await;
+    publish(&client, "orders", 0..1).await;
     let mut events = client.events();
     // At the rate of streams, the broker would close the connection after 2,400 pages.
     let readers = (0..10).map(|_| async {
@@ -154,7 +146,7 @@ async fn read_stream_advances_when_each_call_is_cancelled() {
     use futures_util::{FutureExt, StreamExt};
 
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    publish(&client, 0..5).await;
+    publish(&client, "orders", 0..5).await;
     let mut records = client.read("orders").limit(2).stream();
     let first = quorate_tests::eventually("a record", async || records.next().now_or_never()).await;
     assert_eq!(first.unwrap().unwrap().text(), Some("0"));
@@ -171,7 +163,7 @@ async fn pages_divide_a_large_batch() {
         producer.send(format!("{n:01000}")).await.unwrap().detach();
     }
     producer.flush().await.unwrap();
-    publish(&client, 100..101).await;
+    publish(&client, "orders", 100..101).await;
     let middle = client.read("orders").offsets(30..).limit(2).await.unwrap();
     assert_eq!(numbers(&middle), [30, 31]);
     // With all of the first batch, the page would be full before the second one.

@@ -12,17 +12,17 @@ use std::time::Duration;
 use quorate::Client;
 use quorate_broker::Broker;
 use quorate_certs::{Initialised, Issued, Role};
-use quorate_tests::SingleBroker;
+use quorate_tests::InProcess;
 use tokio::runtime::{Builder, Runtime};
 
 /// Certificates, settings and a data directory, which several brokers can use one after the other.
 #[derive(Clone)]
-pub(crate) struct BrokerFiles(SingleBroker);
+pub(crate) struct BrokerFiles(InProcess);
 
 impl Deref for BrokerFiles {
-    type Target = SingleBroker;
+    type Target = InProcess;
 
-    fn deref(&self) -> &SingleBroker {
+    fn deref(&self) -> &InProcess {
         &self.0
     }
 }
@@ -33,7 +33,7 @@ impl BrokerFiles {
     }
 
     pub(crate) fn named(cluster: &str) -> Self {
-        Self(SingleBroker::of_cluster(cluster)).with_setting("limits.auto_create_partitions", "1")
+        Self(InProcess::single(cluster)).with_setting("limits.auto_create_partitions", "1")
     }
 
     pub(crate) fn with_setting(&self, key: &str, value: &str) -> Self {
@@ -82,6 +82,15 @@ pub(crate) async fn broker_and_client(files: BrokerFiles) -> (TestBroker, Client
 pub(crate) struct TestBroker {
     pub(crate) broker: Broker,
     _files: BrokerFiles,
+}
+
+/// Publishes each number as a message.
+pub(crate) async fn publish(client: &Client, topic: &str, numbers: std::ops::Range<u32>) {
+    let producer = client.producer(topic).await.unwrap();
+    for n in numbers {
+        producer.send(n.to_string()).await.unwrap().detach();
+    }
+    producer.flush().await.unwrap();
 }
 
 pub(crate) fn new_runtime() -> Runtime {

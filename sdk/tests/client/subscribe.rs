@@ -2,20 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::{
-    Client, End, ErrorKind, Message, Offset, PartitionId, Position, Start, Subscription,
-};
+use quorate::{End, ErrorKind, Message, Offset, PartitionId, Position, Start, Subscription};
 use quorate_tests::now;
 
-use crate::setup::{BrokerFiles, broker_and_client};
-
-async fn publish(client: &Client, topic: &str, numbers: std::ops::Range<u32>) {
-    let producer = client.producer(topic).await.unwrap();
-    for n in numbers {
-        producer.send(n.to_string()).await.unwrap().detach();
-    }
-    producer.flush().await.unwrap();
-}
+use crate::setup::{BrokerFiles, broker_and_client, publish};
 
 async fn numbers(subscription: &mut Subscription, count: usize) -> Vec<u32> {
     let mut numbers = Vec::new();

@@ -5,12 +5,13 @@ use std::fs;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use quorate_tests::{
-    ClusterFiles, FIXED_SPACE, ReservedPorts, client_builder, client_options, client_variables,
-    program,
+    ClusterFiles, FIXED_SPACE, InProcess, ReservedPorts, client_builder, client_options,
+    client_variables, program,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, IsCa, Issuer,
@@ -21,7 +22,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::alarms::Walk;
-use crate::alarms::lab::{Lab, usual_names, write_config};
+use crate::alarms::lab::{Lab, usual_names};
 
 /// An empty revocation list whose successor is due in this year.
 fn revocation_list(due_year: i32) -> String {
@@ -78,9 +79,10 @@ fn key_set() -> String {
 }
 
 /// Returns the process and its address for clients.
-async fn serve(files: &ClusterFiles) -> (Child, String) {
+async fn serve(broker: &mut InProcess) -> (Child, String) {
+    let files = &Arc::clone(&broker.files);
     let dir = files.dir.path().display();
-    let more = format!(
+    broker.options(1).config_end = format!(
         "\n[gateway]\nlisten = \"127.0.0.1:0\"\ntokens_file = \"{dir}/tokens\"\n\
          [gateway.jwt]\nissuer = \"https://login.example.org\"\naudience = \"test\"\nkeys_file = \"{dir}/keys\"\n\
          [[identity]]\nfrom = \"jwt:sub\"\nmatch = \"{{name}}\"\nprincipal = \"client/{{name}}\"\n{}",
@@ -101,7 +103,7 @@ async fn serve(files: &ClusterFiles) -> (Child, String) {
             "logging.level=warn",
         ])
         .arg("--config")
-        .arg(write_config(files, 1, &[], &more))
+        .arg(broker.write_config(1, &[]))
         .envs([FIXED_SPACE])
         .stdout(Stdio::piped())
         .stderr(fs::File::create(files.dir.path().join("log")).unwrap())
@@ -118,7 +120,8 @@ async fn serve(files: &ClusterFiles) -> (Child, String) {
 }
 
 pub(super) async fn watched_files(walk: &Walk) {
-    let files = ClusterFiles::of(1).unwrap();
+    let mut broker = InProcess::of(1);
+    let files = Arc::clone(&broker.files);
     let write = |name: &str, content: &str| {
         let file = files.dir.path().join(name);
         fs::write(&file, content).unwrap();
@@ -130,7 +133,7 @@ pub(super) async fn watched_files(walk: &Walk) {
         write("lists", &revocation_list(due_year));
     };
     write_valid(2001);
-    let (_process, address) = serve(&files).await;
+    let (_process, address) = serve(&mut broker).await;
     let identity = &files.certificates.admin;
     let client = client_builder(identity, &address).await.unwrap();
     let admin = &client.admin();
@@ -172,15 +175,15 @@ pub(super) async fn watched_files(walk: &Walk) {
 pub(super) async fn wrong_address(walk: &Walk) {
     let (mut lab, ports) = (Lab::of(2), ReservedPorts::take());
     let [client, peer] = [0, 1].map(|offset| format!("127.0.0.1:{}", ports.first() + offset));
-    lab.peers[0].1.clone_from(&peer);
-    let gateway = "\n[gateway]\nlisten = \"127.0.0.1:0\"\n";
+    lab.set(1, "listeners.peer", &peer);
+    lab.options(1).config_end = "\n[gateway]\nlisten = \"127.0.0.1:0\"\n".to_owned();
     let mut process = Command::new(program())
         .args(["serve", "--json", "--init", "--parent"])
         .arg(std::process::id().to_string())
         .args(["--set", &format!("listeners.client={client}")])
         .args(["--set", &format!("listeners.peer={peer}")])
         .args(["--set", "logging.level=error", "--config"])
-        .arg(write_config(&lab.files, 1, &lab.peers, gateway))
+        .arg(lab.write_config(1, &lab.peers))
         .envs([FIXED_SPACE])
         .stdout(Stdio::piped())
         .kill_on_drop(true)
@@ -194,7 +197,7 @@ pub(super) async fn wrong_address(walk: &Walk) {
     let admin = &client_builder(identity, &client).await.unwrap().admin();
     let alarm = walk.raised(admin, "gateway_cannot_reach", "broker 2").await;
 
-    let own = lab.host(2).sockets.client.to_string();
+    let own = lab.sockets_of(2).client.to_string();
     lab.set(2, "listeners.advertise_client", &own);
     lab.restart(2).await;
     alarm.ended(admin).await;

@@ -1,23 +1,22 @@
 //! A broker whose memory is too small for its clients.
 
 use quorate::ErrorKind;
-use quorate_broker::{Broker, Environment, InitMode};
+use quorate_broker::Environment;
 use quorate_certs::Role;
 use quorate_net::memory::Purpose;
 use quorate_protocol::ByteSize;
-use quorate_tests::{SingleBroker, client_builder};
+use quorate_tests::{InProcess, client_builder};
 
 use crate::alarms::Walk;
 
 /// Clients connect until they are refused. An administrator is still served.
 pub(super) async fn too_many_clients(walk: &Walk) {
-    let site = SingleBroker::of_cluster("test");
+    let site = InProcess::single("test");
     let environment = Environment {
         memory: ByteSize::new(2 << 20),
         ..site.environment()
     };
-    let broker = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = broker.await.unwrap();
+    let broker = site.start_in(environment).await;
     let identity = site.files.issue(Role::Client, "app", |_| {}).unwrap();
     let connect = || {
         client_builder(&identity, &broker.client_address().to_string())
@@ -42,13 +41,12 @@ pub(super) async fn too_many_clients(walk: &Walk) {
 
 /// Partitions take the whole account. Clients still connect and publish.
 pub(super) async fn partitions_fill_the_account(walk: &Walk) {
-    let site = SingleBroker::of_cluster("test");
+    let site = InProcess::single("test");
     let environment = Environment {
         memory: ByteSize::new(32 << 20),
         ..site.environment()
     };
-    let broker = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = broker.await.unwrap();
+    let broker = site.start_in(environment).await;
     let admin = &site.builder(broker.client_address()).await.unwrap().admin();
     admin.create_topic("orders").await.unwrap();
 

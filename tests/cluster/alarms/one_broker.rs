@@ -126,12 +126,12 @@ fn renew(lab: &Lab, lifetime: Duration) {
 /// A broker that is upgraded, loses a file, and then runs for two weeks.
 pub(super) async fn passing_time(walk: &Walk) {
     let mut lab = Lab::of(1);
-    lab.host(1).newest_level -= 1;
-    lab.host(1).oldest_level = lab.host(1).newest_level;
+    lab.options(1).newest_level -= 1;
+    lab.options(1).oldest_level = lab.options(1).newest_level;
     renew(&lab, DAY);
     // The connection of the administrator ends with its certificate.
     let lasting = |request: &mut quorate_certs::IssueRequest| request.ttl = Some(25 * DAY);
-    lab.files.certificates.admin = lab.files.issue(Role::Admin, "lasting", lasting).unwrap();
+    lab.files_mut().certificates.admin = lab.files.issue(Role::Admin, "lasting", lasting).unwrap();
     lab.start(&[1]).await;
     let client = lab.client().await;
     // A cluster without topics finishes its upgrade by itself.
@@ -142,7 +142,7 @@ pub(super) async fn passing_time(walk: &Walk) {
     lab.stop(1).await;
     let log = LogDir::holding(&lab.files.data_dir(1), topic::text(0).as_bytes());
     fs::remove_file(log.newest()).unwrap();
-    lab.host(1).newest_level += 1;
+    lab.options(1).newest_level += 1;
     lab.start(&[1]).await;
     let client = lab.client().await;
     let admin = &client.admin();

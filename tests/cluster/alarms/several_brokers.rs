@@ -104,11 +104,11 @@ pub(super) async fn new_broker(walk: &Walk) {
     let client = lab.client().await;
     let admin = &client.admin();
     topic::create(&client, 1).await;
-    let link = Nat::start(lab.host(2).sockets.peer).await;
+    let link = Nat::start(lab.sockets_of(2).peer).await;
     link.set_delay(DELAY);
     let address = link.address().to_string();
     lab.set(2, "listeners.advertise_peer", &address);
-    lab.host(2).more = usual_names(&lab.files);
+    lab.options(2).config_end = usual_names(&lab.files);
     let second = BrokerId::new(2);
     admin
         .add_broker(second, "broker-2", &address)
@@ -125,7 +125,7 @@ pub(super) async fn new_broker(walk: &Walk) {
     few.ended(admin).await;
 
     let different = walk.raised(admin, "identity_differs", "broker 2: ").await;
-    lab.host(2).more.clear();
+    lab.options(2).config_end.clear();
     lab.restart(2).await;
     different.ended(admin).await;
 

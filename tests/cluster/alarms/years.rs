@@ -98,7 +98,7 @@ impl AgeingCluster {
         };
         for id in BROKERS {
             let issued = issue(&lab, Role::Broker, &broker_name(id));
-            lab.files.certificates.brokers[usize::from(id) - 1] = issued;
+            lab.files_mut().certificates.brokers[usize::from(id) - 1] = issued;
             for (key, path) in [
                 ("authority.dir", &own.dir),
                 ("tls.peer_ca_file", &own.peer_ca),
@@ -108,7 +108,7 @@ impl AgeingCluster {
             }
         }
         lab.start(&BROKERS).await;
-        let servers = BROKERS.map(|id| lab.host(id).sockets.client.to_string());
+        let servers = BROKERS.map(|id| lab.sockets_of(id).client.to_string());
         Self {
             admin: issue(&lab, Role::Admin, "alice"),
             servers: servers.join(","),
@@ -229,7 +229,7 @@ async fn broker_recovers_when_its_wrong_clock_is_corrected() {
 
     // The file exists before the broker has loaded it. A correction between the two would fail the
     // start, and nothing here starts the broker again. Its port answers only after the load.
-    let peer_port = lab.host(3).sockets.peer.to_string();
+    let peer_port = lab.sockets_of(3).peer.to_string();
     let refused = client_builder(&lab.files.certificates.admin, &peer_port)
         .await
         .unwrap_err();

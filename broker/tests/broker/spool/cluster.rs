@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use quorate::{ErrorKind, Message, MessageId, Spool, Storage};
 use quorate_protocol::partition_of_key;
-use quorate_tests::PATIENCE;
+use quorate_tests::{PATIENCE, RunningBroker};
 
-use crate::brokers::Brokers;
 use crate::spool::station::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, number, records,
     sorted,
@@ -47,7 +46,7 @@ async fn messages_accepted_offline_are_stored_once() {
 
 #[quorate_tests::test]
 async fn partition_without_a_leader_is_forwarded_later() {
-    let brokers = Brokers::new(3);
+    let brokers = Site::of(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     client
@@ -61,7 +60,7 @@ async fn partition_without_a_leader_is_forwarded_later() {
     let spool = client.spool(dir.path(), TOPIC).await.unwrap();
     spool.send_all((0..100).map(message)).await.unwrap();
     spool.drain(PATIENCE).await.unwrap();
-    runs.drain(1..).for_each(crate::brokers::BrokerRun::kill);
+    runs.drain(1..).for_each(RunningBroker::kill);
     spool.send_all((100..200).map(message)).await.unwrap();
     let error = spool.drain(Duration::from_millis(300)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::WaitTimeout);

@@ -2,7 +2,7 @@
 
 use quorate::Message;
 use quorate_broker::Broker;
-use quorate_tests::{SingleBroker, with_long_timeouts};
+use quorate_tests::{InProcess, with_long_timeouts};
 
 use super::*;
 use crate::feeds::follower::{EventWriter, FollowStart, Follower, MissingRange};
@@ -29,13 +29,13 @@ impl EventWriter for WordWriter {
 struct StalledFeed {
     feeds: Arc<TopicFeeds>,
     topic: quorate::TopicId,
-    _broker: (Broker, SingleBroker),
+    _broker: (Broker, InProcess),
 }
 
 impl StalledFeed {
     /// With three records in the topic.
     async fn start() -> Self {
-        let single = SingleBroker::of_cluster("test");
+        let single = InProcess::single("test");
         let broker = single.start().await;
         let client = with_long_timeouts(single.builder(broker.client_address()))
             .await
