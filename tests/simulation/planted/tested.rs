@@ -225,6 +225,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
                 if let Some(leases) = partition.members.get_mut(&id).filter(|_| PLANTED) {
                     leases.stored = true;
                     self.assign(id, key);
+                    self.changed.insert(key);
+                    return false;
                 }",
         },
     },
