@@ -22,8 +22,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const FEW_JOBS: u64 = 12;
 const KEYS: u64 = 1_000;
-/// The longest backoff and the longest pause of the circuit breaker.
-const RECOVERY: Duration = Duration::from_secs(125);
+/// G6, "Outages": "work is back at its full rate at most two minutes after the outage".
+const RECOVERY: Duration = Duration::from_secs(120);
 /// The failures of a group, besides two for each second: those until the breaker is at its slowest.
 const FIRST_FAILURES: u64 = 1_600;
 
