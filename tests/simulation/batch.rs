@@ -18,6 +18,9 @@ use crate::{interpose, planted, run, trace};
 
 /// Unoptimised builds of the simulated programs need large stack frames.
 pub(crate) const STACK_BYTES: usize = 64 << 20;
+/// The command that runs the simulator, without its options.
+pub(crate) const SIMULATE: &str =
+    "cargo test --config tests/simulation/optimised.toml --workspace --test simulation --";
 /// With this many seeds, every counted event must occur.
 const COVERING: u64 = 100;
 /// A seed that needs more CPU time than this is assumed to loop forever. Most need a few seconds.
@@ -45,13 +48,18 @@ pub(crate) fn run_here(options: Options) -> bool {
     simulation.unwrap().join().unwrap_or(false)
 }
 
-fn simulate(options: &Options) -> bool {
+/// Makes the logs of brokers and clients a part of the trace.
+pub(crate) fn log_into_trace() {
     tracing_subscriber::fmt()
         .with_writer(|| Log)
         .with_ansi(false)
         .without_time()
         .with_max_level(tracing::Level::INFO)
         .init();
+}
+
+fn simulate(options: &Options) -> bool {
+    log_into_trace();
     panic::set_hook(Box::new(|panicked| {
         PANICS.fetch_add(1, Relaxed);
         trace::log("panic", &panicked.to_string());
@@ -102,8 +110,7 @@ fn replay(options: &Options) -> String {
         None => format!("--seconds {}", options.time.as_secs()),
     };
     format!(
-        "cargo test --config tests/simulation/optimised.toml --workspace --test simulation -- \
-         --seed {} {what} --brokers {} --aloud",
+        "{SIMULATE} --seed {} {what} --brokers {} --aloud",
         options.seed, options.brokers
     )
 }
@@ -165,6 +172,14 @@ pub(crate) fn hunt(batch: &Batch, names: &[String]) -> bool {
         all &= noticed;
         let by = if noticed { one.test } else { "not detected" };
         println!("| `{}` | {by} | |", one.bug.name);
+    }
+    for one in planted::MONTH.iter().filter(|one| wanted(one.bug.name)) {
+        let miss = one.miss();
+        all &= miss.is_some();
+        match miss {
+            Some(miss) => println!("| `{}` | `--month {}` | {miss} |", one.bug.name, one.cell),
+            None => println!("| `{}` | not detected | |", one.bug.name),
+        }
     }
     // A bug may consist of several edits.
     let mut hunted = BTreeSet::new();

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::thread;
 use std::time::Duration;
 
+use crate::month::MonthSeeds;
 use crate::run::Options;
 use crate::scenario::Scenario;
 use crate::{disasters, planted};
@@ -29,7 +30,9 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --links         run the simulated cells of the table of narrow links, or those in LINK_CELLS
   --slow CELL     run a cell of the table of what can be slow, or `all`; the last option
   --month CELL    run a queue with bad jobs, such as `key-many`, or `all`; takes --seed or --seeds
+  --half-on N     with --month: run half of the cells on this seed, and the others on a fixed one
   --growth        add partitions to a topic under load and faults; takes --seed or --seeds
+  --stage         run a cluster that obeys lines on standard input, see stage/mod.rs
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
@@ -60,11 +63,13 @@ pub(crate) enum Command {
     /// Run a queue with bad jobs.
     Month {
         cell: String,
-        seeds: Range<u64>,
+        seeds: MonthSeeds,
         aloud: bool,
     },
     /// Add partitions to a topic.
     Growth { seeds: Range<u64>, aloud: bool },
+    /// Obey the lines of standard input.
+    Stage { aloud: bool },
     /// Write a copy of the source with planted bugs.
     Plant(PathBuf),
     /// Find out how many seeds it takes to detect these bugs.
@@ -122,6 +127,7 @@ impl Command {
         let mut aloud = false;
         let mut scenario = None;
         let mut month = None;
+        let mut half_on = None;
         let mut grows = false;
         let mut hunts = false;
         let mut rest = arguments.iter();
@@ -145,11 +151,13 @@ impl Command {
                     let aloud = arguments.iter().any(|one| one == "--aloud");
                     return Ok(Self::Links { aloud });
                 }
+                "--stage" => return Ok(stage(arguments)),
                 "--slow" => {
                     let cell = value()?.clone();
                     return Ok(Self::Slow { cell, aloud });
                 }
                 "--month" => month = Some(value()?.clone()),
+                "--half-on" => half_on = Some(number(value()?)?),
                 "--growth" => grows = true,
                 "--hunt" => hunts = true,
                 "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),
@@ -161,11 +169,19 @@ impl Command {
                 word => words.push(word.to_owned()),
             }
         }
+        if half_on.is_some() && (month.is_none() || seed.is_some() || seeds.is_some()) {
+            return Err(format!(
+                "--half-on needs --month, and replaces --seed and --seeds\n{USAGE}"
+            ));
+        }
         if month.is_some() || grows {
             let first: u64 = seed.unwrap_or(0);
             let seeds = seeds.unwrap_or(first..first + 1);
             return Ok(match month {
-                Some(cell) => Self::Month { cell, seeds, aloud },
+                Some(cell) => {
+                    let seeds = half_on.map_or(MonthSeeds::Each(seeds), MonthSeeds::HalfOn);
+                    Self::Month { cell, seeds, aloud }
+                }
                 None => Self::Growth { seeds, aloud },
             });
         }
@@ -199,6 +215,11 @@ impl Command {
             None => Self::Tests(words, batch.jobs),
         })
     }
+}
+
+fn stage(arguments: &[String]) -> Command {
+    let aloud = arguments.iter().any(|one| one == "--aloud");
+    Command::Stage { aloud }
 }
 
 fn number<T: FromStr>(text: &str) -> Result<T, String> {

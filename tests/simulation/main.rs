@@ -157,6 +157,8 @@ mod spool_disk;
 #[cfg(simulator)]
 mod spools;
 #[cfg(simulator)]
+mod stage;
+#[cfg(simulator)]
 mod tests;
 #[cfg(simulator)]
 mod tombstones;
@@ -199,8 +201,9 @@ fn main() -> std::process::ExitCode {
         Ok(Command::Traffic(brokers)) => traffic::count(brokers),
         Ok(Command::Links { aloud }) => narrow_links::run(aloud),
         Ok(Command::Slow { cell, aloud }) => slowness::run(&cell, aloud),
-        Ok(Command::Month { cell, seeds, aloud }) => month::run(&cell, seeds, aloud),
+        Ok(Command::Month { cell, seeds, aloud }) => month::run(&cell, &seeds, aloud),
         Ok(Command::Growth { seeds, aloud }) => growth::run(seeds, aloud),
+        Ok(Command::Stage { aloud }) => stage::run(aloud),
         Ok(Command::Seed(options)) => batch::run_here(options),
         Err(usage) => {
             eprintln!("{usage}");

@@ -11,6 +11,7 @@ mod atomic;
 mod balancer;
 mod groups;
 mod lasting;
+mod month;
 mod spools;
 mod tested;
 mod topic_copies;
@@ -20,6 +21,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+pub(crate) use month::{MONTH, check_limits};
 pub(crate) use tested::TESTED;
 
 /// One bug.
@@ -372,7 +374,9 @@ const CORE: &[Planted] = &[
 ];
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
-    simulated().chain(TESTED.iter().map(|tested| &tested.bug))
+    let tested = TESTED.iter().map(|one| &one.bug);
+    let of_the_month = MONTH.iter().map(|one| &one.bug);
+    simulated().chain(tested).chain(of_the_month)
 }
 
 /// The bugs that simulated histories detect.
@@ -389,6 +393,8 @@ pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
 
 /// The function that the edits call; it is added to the crate on which all others depend.
 const SWITCH: &str = "
+extern crate self as quorate_protocol;
+
 /// Whether this bug is active.
 pub fn planted(name: &str) -> bool {
     static CHOSEN: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();

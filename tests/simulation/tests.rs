@@ -14,15 +14,20 @@ use quorate_tests::deadline::record_time;
 use crate::batch::run_in_child;
 use crate::command::{Batch, Command, Faults, SCENARIO_SEED};
 use crate::scenario::Scenario;
-use crate::{disasters, planted};
+use crate::{disasters, month, planted};
 
 /// A test with its name.
 type Test = (String, Box<dyn Fn() -> Result<(), String> + Send>);
 
 fn all() -> Vec<Test> {
-    let always: [(_, fn() -> _); 5] = [
+    let always: [(_, fn() -> _); 7] = [
         ("options_are_not_ignored", options_are_not_ignored),
         ("planted_bugs_fit_the_source", planted::check),
+        ("each_limit_has_a_planted_bug", planted::check_limits),
+        (
+            "known_failure_excuses_only_itself",
+            month::known_failures::check,
+        ),
         ("scenarios_are_documented", scenarios_are_documented),
         (
             "same_seed_gives_the_same_history",
@@ -105,6 +110,7 @@ fn options_are_not_ignored() -> Result<(), String> {
         "--lasting",
         "--ordinary",
         "--correlated",
+        "--half-on 7",
         "--lasting --seed 1",
     ]
     .map(parse);
@@ -112,6 +118,7 @@ fn options_are_not_ignored() -> Result<(), String> {
         [
             Ok(Command::Seed(options)),
             Ok(Command::Hunt(..)),
+            Err(_),
             Err(_),
             Err(_),
             Err(_),

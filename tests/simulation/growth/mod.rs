@@ -18,7 +18,7 @@ use quorate_checker::KeyOrderChecker;
 use quorate_protocol::FEATURE_LEVELS;
 use tokio::time::sleep;
 
-use crate::batch::STACK_BYTES;
+use crate::batch::{SIMULATE, STACK_BYTES};
 use crate::outage::call;
 use crate::random::Random;
 use crate::world::World;
@@ -62,7 +62,12 @@ pub(crate) fn run(seeds: Range<u64>, aloud: bool) -> bool {
 fn passes_in_a_process(seed: u64) -> bool {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--growth", "--seed", &seed.to_string()]);
-    command.status().unwrap().success()
+    let passes = command.status().unwrap().success();
+
+    if !passes {
+        println!("To repeat it: {SIMULATE} --growth --seed {seed} --aloud");
+    }
+    passes
 }
 
 fn simulate(seed: u64, aloud: bool) -> bool {

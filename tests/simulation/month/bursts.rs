@@ -3,13 +3,18 @@
 //! A rule for retries can be wrong on two sides, so each case checks both: what share of the time
 //! the good jobs get, and how late the retry of a good job comes.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::clock;
-use crate::month::jobs::{JobHistory, JobKind, TIMEOUT};
+use crate::month::jobs::{JobKind, TIMEOUT};
+use crate::month::limits::{Limit, LimitChecks};
+use crate::month::manual::{
+    BACKOFF_MAX, FIRST_RETRY_PARTS, OUTAGE_RECOVERY, RETRY_PERCENT_MAX, YIELD_TIME_MAX,
+};
 use crate::month::queue::{QueueShape, SimulatedQueue};
-use crate::month::workers::{TAKEN_MAX, WorkerKind};
-use crate::month::{LimitChecks, MINUTE, PHASE_TIME_MAX, SECOND, first_retry_time, most_of};
+use crate::month::waits::{Wait, first_retries, usual_wait};
+use crate::month::{MINUTE, SECOND};
 
 /// For each slot. One attempt of each takes longer than their delay, and than any backoff.
 const BAD_JOBS: usize = 20;
@@ -25,7 +30,7 @@ pub(super) fn run(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Li
 
     println!("  jobs ask for a delay, again and again");
     check_burst(queue, shape, JobKind::KeepsWaiting, checks);
-    repair_all(queue);
+    repair_all(queue, checks);
 
     println!("  jobs time out");
     check_burst(queue, shape, JobKind::TimesOut, checks);
@@ -40,55 +45,58 @@ fn check_burst(
     kind: JobKind,
     checks: &mut LimitChecks,
 ) {
-    let began = clock::now();
     let bad = queue.publish(BAD_JOBS * shape.size * shape.slots, shape.size, |_| kind);
     publish_backlog(queue, shape, BURST_TIME + MEASURED_TIME);
     queue.run_for(BURST_TIME);
 
     // In partition order, most bad jobs wait behind others.
-    let is_new = |job: &JobHistory| job.attempts.len() < 2 && shape.order != "partition";
-    while queue.handler.seen.lock().jobs[bad.clone()]
-        .iter()
-        .any(is_new)
-    {
-        assert!(
-            clock::now() < began + 3 * BURST_TIME,
-            "each bad job is retried"
-        );
-        publish_backlog(queue, shape, 10 * SECOND);
-        queue.run_for(10 * SECOND);
+    if shape.order != "partition" {
+        retry_each(queue, bad.clone(), checks);
     }
 
-    let pause = pause_after_a_batch(shape);
-    let later = clock::now() + pause;
+    let burst_end = clock::now();
     check_share(queue, shape, checks);
-    publish_backlog(queue, shape, pause);
-    queue.run_for(pause);
 
-    let seen = queue.handler.seen.lock();
-    let begins_later = |job: &&JobHistory| job.attempts.first().is_some_and(|(_, at)| *at >= later);
-    let (after, during): (Vec<_>, Vec<_>) = seen.jobs[bad.end..].iter().partition(begins_later);
+    let waits = first_retries(queue, bad.end..queue.published()).into_iter();
+    let (during, after): (Vec<_>, Vec<_>) = waits.partition(|wait| wait.since < burst_end);
+    // First retries run in their order, so a good job may wait for those of all bad jobs.
+    let burst_retries = TIMEOUT * BAD_JOBS as u32 * FIRST_RETRY_PARTS;
+    let limit = burst_retries + shape.first_retry_time_max();
     checks.at_most(
-        PHASE_TIME_MAX.as_secs(),
-        first_retry_time(during).as_secs(),
-        "seconds until most good jobs were retried, beside the first retries of the burst",
+        Limit::RetryInBurst,
+        limit,
+        usual_wait(queue, &during, limit),
+        "until most good jobs were retried, beside the first retries of the burst",
     );
+
+    let limit = shape.first_retry_time_max();
     checks.at_most(
-        60,
-        first_retry_time(after).as_secs(),
-        "seconds until most good jobs were retried afterwards",
+        Limit::FirstRetry,
+        limit,
+        usual_wait(queue, &after, limit),
+        "until most good jobs were retried afterwards",
     );
 }
 
-/// How long first retries may yield after the last batch of them has failed. A leader cannot see
-/// that the other workers are busy elsewhere, so it charges that batch as if all had stopped, and to
-/// its own part of the half.
-fn pause_after_a_batch(shape: QueueShape) -> Duration {
-    if shape.worker == WorkerKind::Batches && shape.size > 1 {
-        TIMEOUT * (TAKEN_MAX * 2 * shape.size) as u32
-    } else {
-        Duration::ZERO
+/// Keeps the backlog until each bad job has begun its first retry.
+fn retry_each(queue: &mut SimulatedQueue, bad: Range<usize>, checks: &mut LimitChecks) {
+    let not_retried = |queue: &SimulatedQueue| {
+        let seen = queue.handler.seen.lock();
+        let jobs = seen.jobs[bad.clone()].iter();
+        jobs.filter(|job| job.attempts.len() < 2).count()
+    };
+
+    let end = clock::now() + YIELD_TIME_MAX;
+    while not_retried(queue) > 0 && clock::now() < end {
+        publish_backlog(queue, queue.shape, 10 * SECOND);
+        queue.run_for(10 * SECOND);
     }
+    checks.at_most(
+        Limit::Turn,
+        0,
+        not_retried(queue),
+        "bad jobs that were not retried",
+    );
 }
 
 fn check_outage(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut LimitChecks) {
@@ -100,26 +108,26 @@ fn check_outage(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Limi
     seen.is_outage = false;
     let jobs = seen.jobs.iter().enumerate();
     let failed = jobs.filter(|(_, job)| job.kind.can_succeed() && job.failures > 0 && !job.is_done);
-    let failed: Vec<_> = failed.map(|(number, _)| number).collect();
+    let waits = failed.map(|(number, job)| Wait {
+        job: number,
+        since: clock::now(),
+        attempts: job.attempts.len(),
+    });
+    let waits: Vec<_> = waits.collect();
     drop(seen);
 
-    let ended = clock::now();
-    check_share(queue, shape, checks);
-    queue.run_until_done(&(0..queue.published()), 100, 2 * MEASURED_TIME);
+    // These jobs wait for their backoff, and then share the time with new ones.
+    let work = Duration::from_millis(WORK_MS) * waits.len() as u32;
+    let limit = BACKOFF_MAX + shape.time_in_half(work);
+    // Without new jobs up to the limit, the retries would keep it even if they came last.
+    publish_backlog(queue, shape, limit - work / shape.handlers());
 
-    let seen = queue.handler.seen.lock();
-    let waits = failed.iter().map(|number| {
-        let mut starts = seen.jobs[*number].attempts.iter().map(|(_, start)| *start);
-        starts
-            .find(|start| *start >= ended)
-            .unwrap_or_else(clock::now)
-            - ended
-    });
-    let work_ms = failed.len() as u64 * WORK_MS / (shape.size * shape.slots) as u64;
+    check_share(queue, shape, checks);
     checks.at_most(
-        MINUTE.as_secs() + 2 * work_ms / 1_000,
-        most_of(waits).as_secs(),
-        "seconds until most good jobs of the outage were retried",
+        Limit::RetryAfterOutage,
+        limit,
+        usual_wait(queue, &waits, limit),
+        "until most good jobs of the outage were retried",
     );
 }
 
@@ -144,18 +152,24 @@ fn check_share(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Limit
     let all_ms = 1_000 * MEASURED_TIME.as_secs() * (shape.size * shape.slots) as u64;
     let good_percent = 100 * done * WORK_MS / all_ms;
     checks.at_most(
-        60,
+        Limit::GoodShare,
+        RETRY_PERCENT_MAX,
         100_u64.saturating_sub(good_percent),
         "percent of the time in which no good job ran",
     );
 }
 
 /// Lets every job succeed at once, which leaves an empty queue.
-fn repair_all(queue: &mut SimulatedQueue) {
+fn repair_all(queue: &mut SimulatedQueue, checks: &mut LimitChecks) {
     queue.handler.seen.lock().is_repaired = true;
-    queue.run_for(2 * MINUTE);
+    queue.run_for(OUTAGE_RECOVERY);
 
     let mut seen = queue.handler.seen.lock();
-    assert!(seen.jobs.iter().all(|job| job.is_done), "all jobs succeed");
     seen.is_repaired = false;
+    checks.at_most(
+        Limit::Unfinished,
+        0,
+        seen.jobs.iter().filter(|job| !job.is_done).count(),
+        "jobs that were not done two minutes after their repair",
+    );
 }

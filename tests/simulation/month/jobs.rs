@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{Offset, Record};
-use quorate_protocol::retry_wait;
 use tokio::time::sleep;
 
 use crate::month::SECOND;
+use crate::month::manual::backoff;
 use crate::month::retry_delays::RetryDelays;
 use crate::{clock, trace};
 
@@ -87,6 +87,8 @@ pub(super) struct Observations {
     last_of_key: BTreeMap<Vec<u8>, Offset>,
     pub(super) overtaken: usize,
     pub(super) retries: RetryDelays,
+    /// The most jobs that have waited for a WebSocket's worker.
+    pub(super) most_ahead: usize,
 }
 
 pub(super) struct JobHandler {
@@ -107,6 +109,12 @@ impl JobHandler {
         self.seen.lock().retries.note_received(&jobs);
     }
 
+    /// So many jobs wait for a WebSocket's worker.
+    pub(super) fn note_ahead(&self, jobs: usize) {
+        let mut seen = self.seen.lock();
+        seen.most_ahead = seen.most_ahead.max(jobs);
+    }
+
     pub(super) async fn handle(
         &self,
         worker: usize,
@@ -123,7 +131,7 @@ impl JobHandler {
         let failures = &mut seen.jobs[number].failures;
         let wait = result.err().map(|nack| {
             *failures += u32::from(nack.delay.is_none());
-            nack.delay.unwrap_or_else(|| retry_wait(SECOND, *failures))
+            nack.delay.unwrap_or_else(|| backoff(*failures))
         });
         seen.retries.note_answer(number, wait);
         result

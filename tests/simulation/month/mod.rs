@@ -6,13 +6,22 @@
 //! jobs that kill their workers, a backlog in one partition, a restart of each broker, and an
 //! outage.
 //!
-//! Each case prints its figures beside their limits. CI runs seed 0, and `--seeds` runs others.
+//! Each cell prints its figures beside their limits. `limits.rs` names the promise of each limit,
+//! `manual.rs` has its numbers, and `../planted/month.rs` a mistake that misses it.
+//! `known_failures.rs` lists the limits that the product misses. A seed varies the network and the
+//! entropy of brokers and clients, but not which attempts fail.
 
 mod bursts;
 mod jobs;
+pub(crate) mod known_failures;
+mod limits;
+mod manual;
 mod ordinary;
 mod queue;
 mod retry_delays;
+mod seeds;
+mod socket;
+mod waits;
 mod workers;
 
 use std::ops::Range;
@@ -20,13 +29,21 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::retry_wait;
+pub(crate) use limits::Limit;
+pub(crate) use seeds::MonthSeeds;
 
-use crate::batch::STACK_BYTES;
-use crate::month::jobs::{JobHistory, JobKind};
+use crate::batch::{SIMULATE, STACK_BYTES};
+use crate::month::jobs::{JobHistory, JobKind, TIMEOUT};
+use crate::month::known_failures::{KNOWN_FAILURES, objections};
+use crate::month::limits::LimitChecks;
+use crate::month::manual::{
+    BACKOFF_MAX, GATEWAY_FAILOVER, HOLD, OUTAGE_RECOVERY, RETRY_PERCENT_MAX, SAVED_TIME_MAX,
+    YIELD_TIME_MAX, backoff,
+};
 use crate::month::queue::{QueueShape, SimulatedQueue, usual_kind};
+use crate::month::waits::{first_retries, usual_wait};
 use crate::month::workers::WorkerKind;
-use crate::month::workers::WorkerKind::{Batches, Handlers, Socket, Take};
+use crate::month::workers::WorkerKind::{Batches, Handlers, Node, Socket, Take};
 use crate::{clock, interpose, trace};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -38,7 +55,6 @@ const BACKLOG: usize = 1_200;
 /// A phase ends when this part of its jobs is done. The others may wait for the lease or the
 /// session of a crashed worker.
 const MOST_PERCENT: usize = 90;
-const PHASE_TIME_MAX: Duration = Duration::from_secs(480);
 
 const fn shape(order: &'static str, worker: WorkerKind, size: usize, slots: usize) -> QueueShape {
     QueueShape {
@@ -54,7 +70,7 @@ const DEAD_GATEWAYS: &str = "dead-gateways";
 /// The names of the cells without bad jobs begin with this.
 const ORDINARY: &str = "ordinary-";
 const BURST: &str = "burst-";
-const CELLS: [(&str, QueueShape); 28] = [
+const CELLS: [(&str, QueueShape); 30] = [
     ("ordinary-one", shape("none", Handlers, 1, 1)),
     ("ordinary-many", shape("none", Handlers, 3, 1)),
     ("ordinary-many-key", shape("key", Handlers, 3, 4)),
@@ -63,6 +79,7 @@ const CELLS: [(&str, QueueShape); 28] = [
     ("ordinary-one-batches", shape("none", Batches, 1, 1)),
     ("ordinary-many-batches", shape("none", Batches, 3, 1)),
     ("ordinary-one-socket", shape("none", Socket, 1, 1)),
+    ("ordinary-one-node", shape("none", Node, 1, 1)),
     ("ordinary-many-socket", shape("none", Socket, 3, 1)),
     ("burst-one", shape("none", Handlers, 1, 1)),
     ("burst-one-parallel", shape("none", Handlers, 1, 8)),
@@ -76,6 +93,7 @@ const CELLS: [(&str, QueueShape); 28] = [
     ("none-one", shape("none", Handlers, 1, 1)),
     ("none-many", shape("none", Handlers, 3, 2)),
     ("none-one-take", shape("none", Take, 1, 1)),
+    ("none-one-node", shape("none", Node, 1, 1)),
     ("none-many-take", shape("none", Take, 3, 1)),
     ("key-one", shape("key", Handlers, 1, 1)),
     ("key-many", shape("key", Handlers, 3, 2)),
@@ -86,57 +104,56 @@ const CELLS: [(&str, QueueShape); 28] = [
 ];
 
 /// Runs one cell, or `all`. Returns whether all checks hold.
-pub(crate) fn run(wanted: &str, seeds: Range<u64>, aloud: bool) -> bool {
-    let cells = CELLS
-        .into_iter()
-        .filter(|(name, _)| ["all", name].contains(&wanted));
-    let runs: Vec<_> = cells
-        .flat_map(|cell| seeds.clone().map(move |seed| (cell, seed)))
-        .collect();
+pub(crate) fn run(wanted: &str, seeds: &MonthSeeds, aloud: bool) -> bool {
+    let names = CELLS.map(|(name, _)| name);
+    let mut cells = names.to_vec();
+    cells.retain(|name| ["all", name].contains(&wanted));
+    let mut runs = seeds.runs(&cells);
 
     match runs[..] {
         [] => {
-            let names = CELLS.map(|(name, _)| name).join(", ");
+            let names = names.join(", ");
             eprintln!("no seed, or the unknown cell `{wanted}`; there are all, {names}");
             false
         }
-        [((name, shape), seed)] => {
-            println!("--month {name} --seed {seed}");
-            interpose::enable(seed);
-            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-            let simulation = thread
-                .spawn(move || simulate(name, shape, seed, aloud))
-                .unwrap();
-            simulation.join().is_ok_and(|figures| figures.exceeded == 0)
-        }
+        [(cell, seed)] => passes_here(cell, seed, aloud),
         _ => {
-            let failed = runs
-                .iter()
-                .filter(|((name, _), seed)| !passes_in_a_process(name, *seed));
-            failed.count() == 0
+            runs.retain(|(cell, seed)| !command(cell, *seed).status().unwrap().success());
+            for (cell, seed) in &runs {
+                println!("FAILED. To repeat it: {SIMULATE} --month {cell} --seed {seed}");
+            }
+            runs.is_empty()
         }
     }
 }
 
-/// A process has one simulated clock.
-fn passes_in_a_process(name: &str, seed: u64) -> bool {
+/// Runs a cell in a process of its own, because a process has one simulated clock.
+pub(crate) fn command(cell: &str, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--month", name, "--seed", &seed.to_string()]);
-    command.status().unwrap().success()
+    command.args(["--month", cell, "--seed", &seed.to_string()]);
+    command
 }
 
-/// Prints figures beside their limits.
-#[derive(Default)]
-struct LimitChecks {
-    exceeded: usize,
-}
+fn passes_here(cell: &'static str, seed: u64, aloud: bool) -> bool {
+    println!("--month {cell} --seed {seed}");
+    let found = CELLS.into_iter().find(|(name, _)| *name == cell);
+    let (_, shape) = found.expect("each known failure names a cell");
 
-impl LimitChecks {
-    fn at_most(&mut self, limit: u64, found: u64, what: &str) {
-        let verdict = if found <= limit { "ok" } else { "FAILED" };
-        println!("  {verdict:6} {found:5} of at most {limit:3}: {what}");
-        self.exceeded += usize::from(found > limit);
+    interpose::enable(seed);
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    let simulation = thread.spawn(move || simulate(cell, shape, seed, aloud));
+    let Ok(checks) = simulation.unwrap().join() else {
+        return false;
+    };
+
+    let objections = objections(KNOWN_FAILURES, cell, seed, &checks);
+    for objection in &objections {
+        println!("  FAILED: {objection}");
     }
+    if objections.is_empty() && !checks.missed.is_empty() {
+        println!("  known failures: {:?}", checks.missed);
+    }
+    objections.is_empty()
 }
 
 fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitChecks {
@@ -171,11 +188,14 @@ fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitCheck
 
     work_off_a_backlog(&mut queue, shape, &mut checks);
     let before_the_faults = 0..queue.published();
-    queue.run_until_done(&before_the_faults, 100, 3 * MINUTE);
+    finish_good_jobs(&mut queue, before_the_faults.clone(), &mut checks);
+    let waits = first_retries(&queue, before_the_faults);
+    let limit = shape.first_retry_time_max();
     checks.at_most(
-        60,
-        first_retry_time(&queue.handler.seen.lock().jobs[before_the_faults]).as_secs(),
-        "seconds until most jobs that failed once were retried",
+        Limit::FirstRetry,
+        limit,
+        usual_wait(&mut queue, &waits, limit),
+        "until most jobs that failed once were retried",
     );
 
     for broker in queue.world.running() {
@@ -183,27 +203,36 @@ fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitCheck
         queue.run_for(15 * SECOND);
     }
     let all = recover_from_an_outage(&mut queue, &mut checks);
-    queue.run_until_done(&all, 100, PHASE_TIME_MAX);
-    checks.at_most(
-        0,
-        queue.unfinished(&all) as u64,
-        "good jobs that were never done",
-    );
+    finish_good_jobs(&mut queue, all, &mut checks);
 
     if shape.order != "partition" {
         try_the_whole_pile(&mut queue, 2 * half, &mut checks);
     }
 
-    let seen = queue.handler.seen.lock();
-    check_backoffs(&seen.jobs, &mut checks);
-    if shape.order != "none" {
-        checks.at_most(
-            0,
-            seen.overtaken as u64,
-            "jobs that were overtaken in their key",
-        );
-    }
+    check_backoffs(&queue.handler.seen.lock().jobs, &mut checks);
+    check_key_order(&queue, &mut checks);
     checks
+}
+
+/// Runs until the last good ones of these jobs are done. By G6, the neighbours of a crash "wait for
+/// two leases". Then they wait for their backoff, and share the time with bad jobs.
+fn finish_good_jobs(queue: &mut SimulatedQueue, jobs: Range<usize>, checks: &mut LimitChecks) {
+    let partitions = queue.shape.size;
+    let work =
+        queue.time_beside_retries(&jobs, partitions) + queue.time_of_stops(&jobs, partitions);
+    let limit = 2 * HOLD + BACKOFF_MAX + SAVED_TIME_MAX + work;
+
+    let took = queue.run_until_done(&jobs, 100, limit);
+    let what = "until the last good job was done";
+    checks.at_most(Limit::Unfinished, limit, took, what);
+}
+
+fn check_key_order(queue: &SimulatedQueue, checks: &mut LimitChecks) {
+    if queue.shape.order != "none" {
+        let overtaken = queue.handler.seen.lock().overtaken;
+        let what = "jobs that were overtaken in their key";
+        checks.at_most(Limit::KeyOrder, 0, overtaken, what);
+    }
 }
 
 fn work_off_a_backlog(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut LimitChecks) {
@@ -217,15 +246,17 @@ fn work_off_a_backlog(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mu
     queue.handler.seen.lock().wasted = Duration::ZERO;
     let backlog = queue.publish(jobs, 1, usual_kind);
 
-    let took = queue
-        .run_until_done(&backlog, MOST_PERCENT, PHASE_TIME_MAX)
-        .as_secs();
+    // The turns of bad jobs in the stops use up the saved time.
+    let saved_time = SAVED_TIME_MAX.max(queue.time_of_stops(&backlog, 1));
+    let limit = saved_time + queue.time_beside_retries(&backlog, 1);
+    let took = queue.run_until_done(&backlog, MOST_PERCENT, limit);
 
-    let wasted = queue.handler.seen.lock().wasted.as_secs();
-    checks.at_most(480, took, "seconds for the backlog");
+    let wasted = queue.handler.seen.lock().wasted;
+    checks.at_most(Limit::Backlog, limit, took, "for most of the backlog");
     checks.at_most(
-        60,
-        100 * wasted / took / slots as u64,
+        Limit::BadShare,
+        RETRY_PERCENT_MAX,
+        100 * wasted.as_secs() / took.as_secs() / slots as u64,
         "percent of that time for jobs that keep failing",
     );
 }
@@ -237,8 +268,12 @@ fn recover_from_an_outage(queue: &mut SimulatedQueue, checks: &mut LimitChecks) 
     queue.handler.seen.lock().is_outage = false;
 
     let all = 0..queue.published();
-    let took = queue.run_until_done(&all, MOST_PERCENT, PHASE_TIME_MAX);
-    checks.at_most(300, took.as_secs(), "seconds to catch up after the outage");
+    let partitions = queue.shape.size;
+    let work = queue.time_beside_retries(&all, partitions) + queue.time_of_stops(&all, partitions);
+    // In partition order, that sum assumes the longest wait for every stop.
+    let limit = (OUTAGE_RECOVERY + work).min(5 * MINUTE);
+    let took = queue.run_until_done(&all, MOST_PERCENT, limit);
+    checks.at_most(Limit::CatchUp, limit, took, "to catch up after the outage");
     all
 }
 
@@ -251,15 +286,19 @@ fn try_the_whole_pile(queue: &mut SimulatedQueue, pile: usize, checks: &mut Limi
             .count()
     };
 
-    let end = clock::now() + 2 * PHASE_TIME_MAX;
+    // Retries may yield first, and then the pile needs half of the time for one attempt of each job.
+    let round = queue.shape.time_in_half(TIMEOUT * pile as u32);
+    let end = clock::now() + YIELD_TIME_MAX + round;
     while starved() > 0 && clock::now() < end {
         queue.run_for(SECOND);
     }
-    checks.at_most(0, starved() as u64, "jobs of the pile that got no attempt");
+    let what = "jobs of the pile that got no attempt";
+    checks.at_most(Limit::Turn, 0, starved(), what);
 }
 
 /// Kills each broker together with a gateway that has a caller of `take`.
 fn lose_gateways(queue: &mut SimulatedQueue, checks: &mut LimitChecks) {
+    let began = clock::now();
     let backlog = queue.publish(2 * BACKLOG, 1, |_| JobKind::Good);
     for broker in queue.world.running() {
         queue.start_second_gateway();
@@ -276,61 +315,38 @@ fn lose_gateways(queue: &mut SimulatedQueue, checks: &mut LimitChecks) {
         .iter()
         .flat_map(|job| &job.attempts)
         .map(|(_, start)| *start);
-    let mut starts: Vec<_> = starts.chain([clock::now()]).collect();
+    let mut starts: Vec<_> = starts.chain([began, clock::now()]).collect();
     starts.sort_unstable();
     let gap = starts
         .windows(2)
         .map(|pair| pair[1] - pair[0])
         .max()
         .unwrap();
+    let what = "in which the backlog stood still";
+    checks.at_most(Limit::Failover, GATEWAY_FAILOVER, gap, what);
     checks.at_most(
-        2_000,
-        gap.as_millis() as u64,
-        "milliseconds in which the backlog stood still",
-    );
-    checks.at_most(
+        Limit::Lease,
         0,
-        jobs.iter().filter(|job| job.attempts.len() > 1).count() as u64,
+        jobs.iter().filter(|job| job.attempts.len() > 1).count(),
         "jobs that ran twice within their leases",
     );
-}
-
-/// The time within which most of the jobs that fail once were retried.
-fn first_retry_time<'a>(jobs: impl IntoIterator<Item = &'a JobHistory>) -> Duration {
-    let failed_once = jobs
-        .into_iter()
-        .filter(|job| job.kind == JobKind::FailsOnce);
-    let waits = failed_once.filter_map(|job| {
-        let (_, failed) = job.attempts.first()?;
-        let retried = job
-            .attempts
-            .get(1)
-            .map_or_else(clock::now, |(_, time)| *time);
-        Some(retried - *failed)
-    });
-    most_of(waits)
-}
-
-/// The time that most of the waits do not exceed.
-fn most_of(waits: impl Iterator<Item = Duration>) -> Duration {
-    let mut waits: Vec<_> = waits.collect();
-    waits.sort_unstable();
-
-    // Without any first attempt, the jobs have waited throughout.
-    let usual = waits.get(waits.len() * MOST_PERCENT / 100).copied();
-    usual.unwrap_or(PHASE_TIME_MAX)
 }
 
 fn check_backoffs(jobs: &[JobHistory], checks: &mut LimitChecks) {
     let crashing = jobs
         .iter()
         .filter(|job| job.kind == JobKind::KillsItsWorker);
-    let early = crashing
-        .flat_map(|job| job.attempts.windows(2))
-        .filter(|pair| {
-            let (attempt, began) = pair[0];
-            let (next, retried) = pair[1];
-            next > attempt && retried < began + retry_wait(SECOND, attempt)
-        });
-    checks.at_most(0, early.count() as u64, "crashes without a backoff");
+    let counted = crashing
+        .flat_map(|job| job.attempts.array_windows())
+        .filter(|[(attempt, _), (next, _)]| next > attempt);
+
+    let early = counted.map(|[(attempt, began), (_, retried)]| {
+        backoff(*attempt).saturating_sub(*retried - *began)
+    });
+    checks.at_most(
+        Limit::CrashBackoff,
+        Duration::ZERO,
+        early.max(),
+        "by which a retry after a crash came before the end of its backoff",
+    );
 }

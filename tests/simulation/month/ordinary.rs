@@ -7,15 +7,19 @@
 
 use std::time::Duration;
 
-use quorate_protocol::retry_wait;
-
 use crate::clock;
 use crate::month::jobs::JobKind;
+use crate::month::limits::{Limit, LimitChecks};
+use crate::month::manual::{PREFETCHED_TIME, backoff};
 use crate::month::queue::{QueueShape, SimulatedQueue};
-use crate::month::{LimitChecks, MINUTE, SECOND};
+use crate::month::{MINUTE, SECOND, check_key_order, finish_good_jobs};
 
-/// How long a due retry may still wait once a worker has received a new job.
-const OVERTAKEN_MS_MAX: u64 = 1_000;
+/// How long a due retry may still wait once a worker has received a new job. It waits for the jobs
+/// that its member has prefetched. G6 also lets it miss a free handler that another member has asked
+/// for, and names no time for that, so it may miss four.
+const OVERTAKEN_MAX: Duration = PREFETCHED_TIME.saturating_mul(5);
+/// Jobs of 5 ms for 2 s, of which a gateway takes up to ten ahead.
+const FAST_PHASE: (u64, u64, u64) = (5, 10, 2);
 /// A phase ends while this part of its backlog is left, so that retries have jobs to compete with.
 const DONE_PERCENT: usize = 90;
 /// How long the job of ten minutes has run at each deploy.
@@ -25,7 +29,9 @@ pub(super) fn run(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Li
     queue.has_steady_load = false;
     queue.run_for(2 * SECOND);
 
-    for (work_ms, percent, seconds) in [(250, 1, 90), (2_500, 10, 150), (30, 10, 12)] {
+    let phases = [(250, 1, 90), (2_500, 10, 150), (30, 10, 12)].into_iter();
+    let fast_phase = shape.worker.has_socket().then_some(FAST_PHASE);
+    for (work_ms, percent, seconds) in phases.chain(fast_phase) {
         let kind = JobKind::MayFail { work_ms, percent };
         let jobs = jobs_for(shape, work_ms, seconds);
         let backlog = queue.publish(jobs, shape.size, |_| kind);
@@ -38,11 +44,13 @@ pub(super) fn run(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Li
     wait_for_a_rate_limit(queue, shape, checks);
     deploy_twice(queue, shape, checks);
 
-    let seen = queue.handler.seen.lock();
-    if shape.order != "none" {
-        let overtaken = seen.overtaken as u64;
-        checks.at_most(0, overtaken, "jobs that were overtaken in their key");
-    }
+    check_key_order(queue, checks);
+
+    let most_ahead = queue.handler.seen.lock().most_ahead;
+    assert!(
+        !shape.worker.has_socket() || most_ahead > 1,
+        "a fast worker gets several jobs ahead"
+    );
 }
 
 /// So many jobs keep all handlers busy for a time.
@@ -79,14 +87,15 @@ fn deploy_twice(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Limi
 
         if starts < 3 {
             // Earlier failures of a job make its backoff longer.
-            let due = clock::now() + shape.worker.release_time() + retry_wait(SECOND, 3);
+            let due = clock::now() + shape.worker.release_time() + backoff(3);
             queue.handler.seen.lock().retries.note_deploy(due);
             queue.restart_workers();
         }
     }
 
-    let starts = queue.handler.seen.lock().jobs[long].attempts.len() as u64;
+    let starts = queue.handler.seen.lock().jobs[long].attempts.len();
     checks.at_most(
+        Limit::Starts,
         0,
         starts.abs_diff(3),
         "missing or extra starts of the long job",
@@ -98,22 +107,24 @@ fn deploy_twice(queue: &mut SimulatedQueue, shape: QueueShape, checks: &mut Limi
 fn check_retries(queue: &mut SimulatedQueue, what: &str, checks: &mut LimitChecks) {
     report(queue, what, checks);
 
-    let all = 0..queue.published();
-    queue.run_until_done(&all, 100, 10 * MINUTE);
-    assert_eq!(queue.unfinished(&all), 0, "all jobs succeed in the end");
+    finish_good_jobs(queue, 0..queue.published(), checks);
     queue.handler.seen.lock().retries.take_longest();
 }
 
 fn report(queue: &SimulatedQueue, what: &str, checks: &mut LimitChecks) {
     let longest = queue.handler.seen.lock().retries.take_longest();
-    let late = longest.late.expect("each phase has retries").as_millis();
 
-    let what = format!("ms from a free handler to a retry ({late} from its due time): {what}");
     // Handlers that become free together take prefetched jobs, and then none may be free for long.
     let overtaken = if queue.shape.slots > 1 {
         longest.passed_over
     } else {
         longest.overtaken
     };
-    checks.at_most(OVERTAKEN_MS_MAX, overtaken.as_millis() as u64, &what);
+    let late = longest.late.unwrap_or_default();
+    checks.at_most(
+        Limit::DueRetry,
+        OVERTAKEN_MAX,
+        longest.late.map(|_| overtaken),
+        &format!("from a free handler to a retry ({late:.1?} from its due time): {what}"),
+    );
 }

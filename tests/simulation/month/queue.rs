@@ -10,7 +10,9 @@ use quorate_protocol::FEATURE_LEVELS;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
-use crate::month::jobs::{JobHandler, JobHistory, JobKind};
+use crate::month::MINUTE;
+use crate::month::jobs::{JobHandler, JobHistory, JobKind, TIMEOUT};
+use crate::month::manual::{FIRST_BACKOFF, RETRY_PARTS};
 use crate::month::workers::{NAME, TakeMember, WorkerKind, run_member};
 use crate::outage::call;
 use crate::world::World;
@@ -37,6 +39,28 @@ pub(super) struct QueueShape {
     pub(super) slots: usize,
 }
 
+impl QueueShape {
+    pub(super) const fn handlers(self) -> u32 {
+        (self.size * self.slots) as u32
+    }
+
+    /// G6: "In their turn, bad jobs can occupy all handlers, or a whole batch, for one attempt each."
+    pub(super) fn turn_of_bad_jobs(self) -> Duration {
+        TIMEOUT * self.worker.batch_size()
+    }
+
+    /// G6: a first retry waits for its backoff, for a handler that is in a turn of bad jobs, and for
+    /// those that were leased before it. Most batches are mixed, so a minute has to be enough.
+    pub(super) fn first_retry_time_max(self) -> Duration {
+        (FIRST_BACKOFF + 2 * self.turn_of_bad_jobs()).min(MINUTE)
+    }
+
+    /// G6: the time in which all handlers do this work, if it gets half of their time.
+    pub(super) fn time_in_half(self, work: Duration) -> Duration {
+        work * RETRY_PARTS / self.handlers()
+    }
+}
+
 pub(super) struct SimulatedQueue {
     pub(super) world: World,
     pub(super) handler: Arc<JobHandler>,
@@ -61,7 +85,7 @@ impl SimulatedQueue {
             .then(|| call(&mut world, TakeMember::join(client.clone())));
 
         let handler = JobHandler {
-            work_time: SECOND * (shape.size * shape.slots) as u32 / CAPACITY,
+            work_time: SECOND * shape.handlers() / CAPACITY,
             seen: Default::default(),
         };
         Self {
@@ -157,8 +181,8 @@ impl SimulatedQueue {
         }
     }
 
-    /// Runs the steady load until `percent` of the good ones among these jobs are done, or for
-    /// `limit`. Returns how long that has taken.
+    /// Runs the steady load until `percent` of the good ones among these jobs are done. Returns how
+    /// long that has taken, or gives up with a time that is longer than `limit`.
     pub(super) fn run_until_done(
         &mut self,
         jobs: &Range<usize>,
@@ -168,10 +192,46 @@ impl SimulatedQueue {
         let began = clock::now();
         let allowed = self.unfinished(jobs) * (100 - percent) / 100;
 
-        while self.unfinished(jobs) > allowed && clock::now() < began + limit {
+        while self.unfinished(jobs) > allowed && clock::now() <= began + limit {
             self.run_a_second();
         }
         clock::now() - began
+    }
+
+    /// G6: the time in which the good ones of these jobs get done, if retries take half of the time
+    /// and one more turn. The jobs are in so many partitions.
+    pub(super) fn time_beside_retries(&self, jobs: &Range<usize>, partitions: usize) -> Duration {
+        let has_partition_order = self.shape.order == "partition";
+        let seen = self.handler.seen.lock();
+        let open = seen.jobs[jobs.clone()].iter().filter(|job| !job.is_done);
+        let work = open.map(|job| match job.kind {
+            JobKind::Good | JobKind::FailsOnce => self.handler.work_time,
+            JobKind::MayFail { work_ms, .. } => Duration::from_millis(work_ms),
+            // "The first attempt of a bad job is no retry".
+            JobKind::TimesOut if job.attempts.is_empty() && !has_partition_order => TIMEOUT,
+            _ => Duration::ZERO,
+        });
+        let work: Duration = work.sum();
+
+        let time = if has_partition_order {
+            work * RETRY_PARTS / partitions as u32
+        } else {
+            self.shape.time_in_half(work)
+        };
+        time + self.shape.turn_of_bad_jobs()
+    }
+
+    /// In partition order, a job that fails once stops its partition for its backoff, and bad jobs
+    /// may begin a turn meanwhile. Returns that time for these jobs in so many partitions.
+    pub(super) fn time_of_stops(&self, jobs: &Range<usize>, partitions: usize) -> Duration {
+        if self.shape.order != "partition" {
+            return Duration::ZERO;
+        }
+
+        let seen = self.handler.seen.lock();
+        let open = seen.jobs[jobs.clone()].iter().filter(|job| !job.is_done);
+        let stops = open.filter(|job| job.kind == JobKind::FailsOnce).count();
+        (FIRST_BACKOFF + self.shape.turn_of_bad_jobs()) * stops.div_ceil(partitions) as u32
     }
 
     pub(super) fn unfinished(&self, jobs: &Range<usize>) -> usize {

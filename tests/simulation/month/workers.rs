@@ -10,16 +10,13 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use crate::month::jobs::{JobHandler, Nack};
+use crate::month::manual::{HOLD, SESSION, TAKEN_MAX};
 use crate::month::queue::QueueShape;
+use crate::month::socket;
 
 /// The name of the topic and of the group.
 pub(super) const NAME: &str = "jobs";
-/// The defaults of `max` and `hold_ms` in `take`.
-pub(super) const TAKEN_MAX: usize = 10;
-const HOLD: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The default session timeout, which is also the lease time of a WebSocket's worker.
-const SESSION: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WorkerKind {
@@ -29,8 +26,10 @@ pub(super) enum WorkerKind {
     Batches,
     /// A caller of `take`.
     Take,
-    /// A WebSocket's worker together with its gateway.
+    /// A WebSocket's worker together with its gateway, which takes jobs ahead and keeps them.
     Socket,
+    /// The same with `"ahead":true`, so that those jobs wait at the worker.
+    Node,
 }
 
 impl WorkerKind {
@@ -39,23 +38,38 @@ impl WorkerKind {
         match self {
             Self::Handlers | Self::Batches => SESSION,
             Self::Take => HOLD,
-            Self::Socket => 2 * SESSION,
+            Self::Socket | Self::Node => 2 * SESSION,
         }
+    }
+
+    /// The most jobs that it gets together, and then handles one after the other.
+    pub(super) const fn batch_size(self) -> u32 {
+        match self {
+            Self::Batches | Self::Take => TAKEN_MAX,
+            Self::Handlers | Self::Socket | Self::Node => 1,
+        }
+    }
+
+    pub(super) const fn has_socket(self) -> bool {
+        matches!(self, Self::Socket | Self::Node)
     }
 }
 
-fn remote_worker() -> RemoteWorker {
+pub(super) fn remote_worker() -> RemoteWorker {
     RemoteWorker {
         name: Text::default(),
         address: Text::default(),
     }
 }
 
-async fn handle(handler: &JobHandler, worker: usize, job: GroupRecord) {
-    match handler.handle(worker, &job, job.attempt()).await {
+/// Returns whether the job is done.
+pub(super) async fn handle(handler: &JobHandler, worker: usize, job: GroupRecord) -> bool {
+    let result = handler.handle(worker, &job, job.attempt()).await;
+    match result {
         Ok(()) => job.ack(),
         Err(nack) => job.nack_because(nack.reason, nack.delay),
     }
+    result.is_ok()
 }
 
 /// Runs a worker of any kind but `Take`. Only one with handlers has several slots.
@@ -66,8 +80,8 @@ pub(super) async fn run_member(
     shape: QueueShape,
 ) {
     let mut joining = client.group(NAME).topics([NAME]);
-    if shape.worker == WorkerKind::Socket {
-        joining = joining.in_flight_max(1).forwarding().stores_leases(true);
+    if shape.worker.has_socket() {
+        joining = joining.forwarding().stores_leases(true);
     }
     let mut group = loop {
         match joining.clone().await {
@@ -76,6 +90,9 @@ pub(super) async fn run_member(
         }
     };
 
+    if shape.worker.has_socket() {
+        return socket::run(group, &handler, worker, shape.worker).await;
+    }
     if shape.worker == WorkerKind::Handlers {
         let running = group.for_each(shape.slots, pending(), |job| {
             let handler = Arc::clone(&handler);
@@ -88,24 +105,13 @@ pub(super) async fn run_member(
     }
 
     loop {
-        let jobs = match shape.worker {
-            WorkerKind::Batches => group.next_batch(TAKEN_MAX).await.unwrap(),
-            _ => next_with_lease(&mut group).await,
-        };
+        let jobs = group.next_batch(TAKEN_MAX as usize).await.unwrap();
 
         handler.receive(jobs.iter().map(|job| &**job));
         for job in jobs {
             handle(&handler, worker, job).await;
         }
     }
-}
-
-async fn next_with_lease(group: &mut Group) -> Vec<GroupRecord> {
-    let job = group.next().await.unwrap().unwrap();
-    let storing = group.store_leases(vec![job], HoldMode::KEEP, SESSION, &remote_worker());
-
-    let leased = storing.await.unwrap();
-    leased.into_iter().map(|(job, _)| job).collect()
 }
 
 /// The member that a gateway shares among the callers of `take`.
@@ -123,7 +129,7 @@ impl TakeMember {
 
     async fn take(&self) -> quorate::Result<Vec<(Record, u32, LoanReceipt)>> {
         let mut group = self.group.lock().await;
-        let records = group.next_batch(TAKEN_MAX).await.unwrap();
+        let records = group.next_batch(TAKEN_MAX as usize).await.unwrap();
         let storing = group.store_leases(records, HoldMode::TAKE, HOLD, &remote_worker());
         drop(group);
 
