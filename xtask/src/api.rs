@@ -1,10 +1,14 @@
 //! Runs the program in `xtask/api`, which compares the public API with the last release.
 
+use std::path::Path;
+
 use crate::task;
 use crate::task::Result;
 
 /// With the features of the lint `clippy`, so that both use one check of the dependencies.
 const DOC: &str = "doc --workspace --features rivals,shop --no-deps --locked --quiet";
+/// `-D warnings`, as `cargo clippy` passes it on.
+const CLIPPY_ARGUMENTS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// Tests the comparison, and fails if rustdoc warns or a line of the released listings does not
 /// hold. Leaves out Node.
@@ -45,8 +49,15 @@ fn test(file: &str) -> Result {
 }
 
 fn rustdoc() -> Result {
+    let sysroot = task::output(&mut task::command("rustc", "--print sysroot"))?;
+    let clippy = Path::new(sysroot.trim()).join("bin/clippy-driver");
+
     task::run(
         task::command("cargo", DOC)
+            // Rustdoc needs a check of each of our libraries. With the variables of `cargo clippy`,
+            // Cargo takes those of that lint, and does not check them again.
+            .env("RUSTC_WORKSPACE_WRAPPER", clippy)
+            .env("CLIPPY_ARGS", CLIPPY_ARGUMENTS)
             .env("RUSTDOC", task::root().join("xtask/api/rustdoc"))
             // The second flag keeps Cargo from taking the HTML of an earlier `cargo doc` for this
             // output.
