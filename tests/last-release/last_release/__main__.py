@@ -37,6 +37,8 @@ def parse_arguments(command: str, parts: list[str]) -> argparse.Namespace:
     add("parts", nargs="*", metavar="PART", help=f"{', '.join(parts)}; default: all checks")
     add("--broker", type=Path, default=debug / "quorate", help="`quorate` of this checkout")
     add("--library", type=Path, default=debug / "libquorate.so", help="its C library")
+    if command == "clients":
+        add("--changed", action="store_true", help="only tests that differ from this checkout's")
     arguments = parser.parse_intermixed_args(sys.argv[2:])
 
     for part in arguments.parts:
@@ -81,7 +83,8 @@ def main(command: str) -> None:
     new = Version.of_checkout(arguments.broker, arguments.library)
 
     if command == "clients":
-        run_parts({name: partial(CLIENTS[name], new) for name in arguments.parts})
+        changed = arguments.changed
+        run_parts({name: partial(CLIENTS[name], new, changed) for name in arguments.parts})
     else:
         old = Version.of_release(Path(run_shown([HERE / "build"], seconds=None).strip()))
         run_parts({name: partial(RUN[name], old, new) for name in arguments.parts})

@@ -36,6 +36,11 @@ class Selection:
             print(f"excepted: {name}: {reason}", flush=True)
         expect(self.required, "the release has no test to run")
 
+    def keep_only(self, changed: set[str]) -> None:
+        kept = [name for name in self.required if name in changed]
+        print(f"{len(kept)} of {len(self.required)} tests differ from this checkout's", flush=True)
+        self.required = kept
+
     def expect_all_ran(self, ran: Iterable[str]) -> None:
         missing = sorted(set(self.required) - set(ran))
         expect(
