@@ -13,7 +13,7 @@ use crate::batch::STACK_BYTES;
 use crate::host::{Log, Slot};
 use crate::link::Link;
 use crate::spool_disk::SimulatedDirectory;
-use crate::world::World;
+use crate::world::{World, world_directory};
 use crate::{interpose, trace};
 
 const SEED: u64 = 0;
@@ -60,7 +60,7 @@ fn simulate(aloud: bool) {
         .init();
     trace::begin(None, aloud);
     let cells = Cell::simulated();
-    let dir = tempfile::tempdir().unwrap();
+    let dir = world_directory();
     let clients = u8::try_from(cells.len() + 1).unwrap();
     let mut world = World::new(SEED, dir.path(), BROKERS, 0, 0, clients);
     for broker in &mut world.brokers {

@@ -15,7 +15,7 @@ use quorate::{Client, Group, GroupRecord, Message, Start};
 use quorate_protocol::{DELIVER_AT_HEADER, FEATURE_LEVELS};
 
 use crate::command::Batch;
-use crate::world::World;
+use crate::world::{World, world_directory};
 use crate::{clock, interpose, trace};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -131,7 +131,7 @@ pub(crate) fn call<T: Send + 'static>(
 }
 
 fn simulate(batch: &Batch, many_jobs: u64) {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = world_directory();
     trace::begin(None, false);
     let mut world = World::new(0, dir.path(), batch.brokers, 0, 0, 1);
     let connecting = world.clients[0].start(&world.network);

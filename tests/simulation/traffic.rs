@@ -8,7 +8,7 @@ use quorate::admin::ClusterHealth;
 use quorate::{Client, Message};
 
 use crate::network::LinkVolumes;
-use crate::world::World;
+use crate::world::{World, world_directory};
 use crate::{interpose, trace};
 
 /// There are as many topics as brokers, so each broker leads this many partitions.
@@ -33,7 +33,7 @@ pub(crate) fn count(brokers: u16) -> bool {
 }
 
 fn simulate(brokers: u16) {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = world_directory();
     trace::begin(None, false);
     let mut world = World::new(0, dir.path(), brokers, 0, 0, 1);
     let connecting = world.clients[0].start(&world.network);

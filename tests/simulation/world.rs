@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate::{BrokerId, Client, ClientBuilder};
 use quorate_broker::InitMode;
+use tempfile::TempDir;
 
 use crate::broker::{BrokerHost, CLIENT_PORT, End, Files, Phase, client_environment};
 use crate::certificates::{Authority, Identity};
@@ -23,6 +24,13 @@ use crate::{clock, trace};
 const RESTART: Duration = Duration::from_secs(1);
 /// The last byte of the first client's address.
 const CLIENTS_FROM: u8 = 100;
+
+/// A directory for the files of a world. The simulated entropy would give each process the same
+/// name, and the search for a free one draws more entropy, which changes the history.
+pub(crate) fn world_directory() -> TempDir {
+    let prefix = format!("quorate-simulation-{:010}-", std::process::id());
+    TempDir::with_prefix(prefix).unwrap()
+}
 
 pub(crate) fn id_of(at: usize) -> BrokerId {
     BrokerId::new(u16::try_from(at + 1).unwrap())

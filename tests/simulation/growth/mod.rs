@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use crate::batch::{SIMULATE, STACK_BYTES};
 use crate::outage::call;
 use crate::random::Random;
-use crate::world::World;
+use crate::world::{World, world_directory};
 use crate::{interpose, trace};
 
 const TOPIC: &str = "orders";
@@ -71,7 +71,7 @@ fn passes_in_a_process(seed: u64) -> bool {
 }
 
 fn simulate(seed: u64, aloud: bool) -> bool {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = world_directory();
     trace::begin(None, aloud);
     let mut history = GrowthHistory::begin(seed, World::new(seed, dir.path(), 3, 0, 0, CLIENTS));
     for _ in 0..GROWTHS {

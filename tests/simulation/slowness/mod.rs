@@ -30,7 +30,7 @@ use crate::run::PROBING;
 use crate::slowness::cells::{BROKERS, Slow, SlowCell};
 use crate::slowness::clients::{Rounds, create_topics};
 use crate::slowness::scene::{LITTLE_MEMORY, SEED};
-use crate::world::World;
+use crate::world::{World, world_directory};
 use crate::{clock, interpose, trace};
 
 const MEASURED: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ fn begin_logs(aloud: bool) {
 }
 
 fn simulate(cell: SlowCell) -> Result<String, String> {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = world_directory();
     let world = &mut World::new(SEED, dir.path(), BROKERS, 0, 0, cell.hosts());
     for broker in &mut world.brokers {
         broker.set_segment_bytes(256 << 20);

@@ -9,7 +9,7 @@ use crate::large_topic::{run, wait_for};
 use crate::lasting::wait_until_healthy;
 use crate::run::PROBING;
 use crate::slowness::clients::{Rounds, noise};
-use crate::world::{Connecting, World, id_of};
+use crate::world::{Connecting, World, id_of, world_directory};
 
 pub(super) const SEED: u64 = 0;
 /// Readers get about 5 MiB of it, and producers 8 MiB.
@@ -32,7 +32,7 @@ pub(super) struct Scene {
 
 impl Scene {
     pub(super) fn new(memory: Option<u64>) -> Result<Self, String> {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = world_directory();
         let mut world = World::new(SEED, dir.path(), 3, 0, 0, SERVICES as u8 + 1);
         for broker in &mut world.brokers {
             broker.set_segment_bytes(256 << 20);
