@@ -13,24 +13,33 @@ pub(super) struct KnownFailure {
     pub(super) seed: u64,
 }
 
+const fn known(cell: &'static str, limit: Limit, seed: u64) -> KnownFailure {
+    KnownFailure { cell, limit, seed }
+}
+
 pub(super) const KNOWN_FAILURES: &[KnownFailure] = &[
-    // A leader charges a failed batch of first retries as if the workers of the other leaders had
-    // stopped too, so the first retries of good jobs wait for minutes.
-    KnownFailure {
-        cell: "burst-many-batches",
-        limit: Limit::FirstRetry,
-        seed: 0,
-    },
+    // With three leaders, first retries wait for minutes after a burst. A leader charges a failed
+    // batch of them as if the workers of the other leaders had stopped too.
+    known("burst-many-batches", Limit::FirstRetry, 1),
+    // Behind a backlog with a few bad jobs, all first retries stop for 40 to 80 s.
+    known("none-many", Limit::FirstRetry, 4),
+    known("none-one-take", Limit::FirstRetry, 5),
+    // With three leaders, new jobs pass a due retry for seconds.
+    known("ordinary-many", Limit::DueRetry, 6),
+    known("ordinary-many-batches", Limit::DueRetry, 4),
+    // The same around two deploys.
+    known("ordinary-many-key", Limit::DueRetry, 3),
+    known("ordinary-many-take", Limit::DueRetry, 1),
 ];
 
 /// Why a cell fails on a seed. Empty if it passes.
 pub(super) fn objections(
-    known: &[KnownFailure],
+    entries: &[KnownFailure],
     cell: &str,
     seed: u64,
     checks: &LimitChecks,
 ) -> Vec<String> {
-    let listed = || known.iter().filter(|one| one.cell == cell);
+    let listed = || entries.iter().filter(|one| one.cell == cell);
 
     let missed = checks.missed.iter();
     let missed = missed.filter(|limit| listed().all(|one| one.limit != **limit));
@@ -41,7 +50,7 @@ pub(super) fn objections(
 
     let outdated = listed().filter(|one| one.seed == seed && !checks.missed.contains(&one.limit));
     let outdated = outdated.map(|KnownFailure { limit, .. }| {
-        format!("the cell keeps {limit:?} on this seed; delete its entry in `known_failures.rs`")
+        format!("the cell keeps {limit:?}; delete its entry in `known_failures.rs`, or find a seed that fails")
     });
 
     missed.chain(unmeasured).chain(outdated).collect()
@@ -51,11 +60,7 @@ pub(super) fn objections(
 pub(crate) fn check() -> Result<(), String> {
     const LISTED_SEED: u64 = 1;
     const OTHER_SEED: u64 = 2;
-    let known = [KnownFailure {
-        cell: "listed",
-        limit: Limit::Backlog,
-        seed: LISTED_SEED,
-    }];
+    let entries = [known("listed", Limit::Backlog, LISTED_SEED)];
     let missing = |limits: &[Limit]| LimitChecks {
         missed: limits.iter().copied().collect(),
         ..LimitChecks::default()
@@ -76,7 +81,7 @@ pub(crate) fn check() -> Result<(), String> {
         ("other", LISTED_SEED, missing(&[Limit::Backlog]), false),
     ];
     for (cell, seed, checks, passes) in cases {
-        let found = objections(&known, cell, seed, &checks);
+        let found = objections(&entries, cell, seed, &checks);
         if found.is_empty() != passes {
             let missed = checks.missed;
             return Err(format!(

@@ -13,7 +13,8 @@ pub(crate) enum Limit {
     Starts,
     /// G7: a record is delivered only after all earlier ones of its key are done.
     KeyOrder,
-    /// G16: a group without a limit of attempts parks no failing record, so each good job gets done.
+    /// G16: a group without a limit of attempts parks no failing record, so each good job gets
+    /// done.
     Unfinished,
     /// G6: "each gets its turn".
     Turn,
@@ -35,7 +36,8 @@ pub(crate) enum Limit {
     CrashBackoff,
     /// F2: workers behind a gateway cause no wait after a failover.
     Failover,
-    /// G11: a lease "lasts for its whole time, even if its gateway or the partition's leader fails".
+    /// G11: a lease "lasts for its whole time, even if its gateway or the partition's leader
+    /// fails".
     Lease,
 }
 

@@ -14,8 +14,8 @@ pub(super) const SAVED_TIME_MAX: Duration = Duration::from_secs(120);
 /// G6, "Failing records": retries "take at most about half while others wait".
 pub(super) const RETRY_PARTS: u32 = 2;
 /// G6, "The share of retries": "The half is an average. In their turn, bad jobs can occupy all
-/// handlers, or a whole batch, for one attempt each." A batch of 50 s at the end of a measurement of
-/// 300 s, for which retries have not yielded yet, makes that 58 %.
+/// handlers, or a whole batch, for one attempt each." A batch of 50 s at the end of a measurement
+/// of 300 s, for which retries have not yielded yet, makes that 58 %.
 pub(super) const RETRY_PERCENT_MAX: u64 = 60;
 /// G6, "The share of retries": a first retry does not wait for the turn of bad jobs, "as long as
 /// first retries take less than a quarter of the time".
@@ -32,9 +32,9 @@ pub(super) const GATEWAY_FAILOVER: Duration = Duration::from_secs(2);
 /// `docs/guides/work-queues.md`, "How a work queue shares jobs": "A member prefetches about as many
 /// jobs as it handles in 200 ms".
 pub(super) const PREFETCHED_TIME: Duration = Duration::from_millis(200);
-/// `docs/clients/node.md`, "Run a worker": "A fast worker receives jobs ahead, as many as it handles
-/// in 50 ms, and gives back those that have not started after 250 ms." For other workers, the
-/// gateway keeps as many (`docs/clients/websocket.md`).
+/// `docs/clients/node.md`, "Run a worker": "A fast worker receives jobs ahead, as many as it
+/// handles in 50 ms, and gives back those that have not started after 250 ms." For other workers,
+/// the gateway keeps as many (`docs/clients/websocket.md`).
 pub(super) const AHEAD_TIME: Duration = Duration::from_millis(50);
 pub(super) const AHEAD_WAIT_MAX: Duration = Duration::from_millis(250);
 

@@ -44,6 +44,7 @@ use crate::month::queue::{QueueShape, SimulatedQueue, usual_kind};
 use crate::month::waits::{first_retries, usual_wait};
 use crate::month::workers::WorkerKind;
 use crate::month::workers::WorkerKind::{Batches, Handlers, Node, Socket, Take};
+use crate::world::world_directory;
 use crate::{clock, interpose, trace};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -157,7 +158,7 @@ fn passes_here(cell: &'static str, seed: u64, aloud: bool) -> bool {
 }
 
 fn simulate(name: &str, shape: QueueShape, seed: u64, aloud: bool) -> LimitChecks {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = world_directory();
     trace::begin(None, aloud);
     let mut queue = SimulatedQueue::new(shape, seed, dir.path());
     let mut checks = LimitChecks::default();
@@ -286,7 +287,8 @@ fn try_the_whole_pile(queue: &mut SimulatedQueue, pile: usize, checks: &mut Limi
             .count()
     };
 
-    // Retries may yield first, and then the pile needs half of the time for one attempt of each job.
+    // Retries may yield first, and then the pile needs half of the time for one attempt of each
+    // job.
     let round = queue.shape.time_in_half(TIMEOUT * pile as u32);
     let end = clock::now() + YIELD_TIME_MAX + round;
     while starved() > 0 && clock::now() < end {

@@ -15,8 +15,8 @@ use crate::month::queue::{QueueShape, SimulatedQueue};
 use crate::month::{MINUTE, SECOND, check_key_order, finish_good_jobs};
 
 /// How long a due retry may still wait once a worker has received a new job. It waits for the jobs
-/// that its member has prefetched. G6 also lets it miss a free handler that another member has asked
-/// for, and names no time for that, so it may miss four.
+/// that its member has prefetched. G6 also lets it miss a free handler that another member has
+/// asked for, and names no time for that, so it may miss four.
 const OVERTAKEN_MAX: Duration = PREFETCHED_TIME.saturating_mul(5);
 /// Jobs of 5 ms for 2 s, of which a gateway takes up to ten ahead.
 const FAST_PHASE: (u64, u64, u64) = (5, 10, 2);

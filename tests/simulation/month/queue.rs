@@ -44,13 +44,14 @@ impl QueueShape {
         (self.size * self.slots) as u32
     }
 
-    /// G6: "In their turn, bad jobs can occupy all handlers, or a whole batch, for one attempt each."
+    /// G6: "In their turn, bad jobs can occupy all handlers, or a whole batch, for one attempt
+    /// each."
     pub(super) fn turn_of_bad_jobs(self) -> Duration {
         TIMEOUT * self.worker.batch_size()
     }
 
-    /// G6: a first retry waits for its backoff, for a handler that is in a turn of bad jobs, and for
-    /// those that were leased before it. Most batches are mixed, so a minute has to be enough.
+    /// G6: a first retry waits for its backoff, for a handler that is in a turn of bad jobs, and
+    /// for those that were leased before it. Most batches are mixed, so a minute has to be enough.
     pub(super) fn first_retry_time_max(self) -> Duration {
         (FIRST_BACKOFF + 2 * self.turn_of_bad_jobs()).min(MINUTE)
     }

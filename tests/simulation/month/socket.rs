@@ -1,7 +1,7 @@
 //! A WebSocket's worker with one slot, together with its gateway.
 //!
-//! The simulator runs no gateway, so this file imitates one on top of the real member: it stores the
-//! lease of each job, and takes jobs ahead for a fast worker. The connection takes no time.
+//! The simulator runs no gateway, so this file imitates one on top of the real member: it stores
+//! the lease of each job, and takes jobs ahead for a fast worker. The connection takes no time.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -11,8 +11,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate::{Group, GroupRecord};
 use quorate_protocol::HoldMode;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep;
 
+use crate::clock;
 use crate::month::jobs::JobHandler;
 use crate::month::manual::{AHEAD_TIME, AHEAD_WAIT_MAX, SESSION};
 use crate::month::workers::{WorkerKind, handle, remote_worker};
@@ -26,7 +27,7 @@ const FAILURES_AHEAD_MAX: u32 = 2;
 #[derive(Default)]
 struct Window {
     /// Each with the time at which its lease was stored.
-    waiting: VecDeque<(GroupRecord, Instant)>,
+    waiting: VecDeque<(GroupRecord, Duration)>,
     ahead_max: usize,
     /// Those of this interval.
     answers: u32,
@@ -63,7 +64,7 @@ impl Window {
     /// that by the rate, and Node by the time.
     fn give_back(&mut self, kind: WorkerKind) {
         let oldest = self.waiting.front();
-        let is_stale = oldest.is_some_and(|(_, since)| since.elapsed() >= AHEAD_WAIT_MAX);
+        let is_stale = oldest.is_some_and(|(_, since)| clock::now() - *since >= AHEAD_WAIT_MAX);
         let kept = match kind {
             WorkerKind::Node if is_stale || self.failures_in_a_row >= FAILURES_AHEAD_MAX => 0,
             WorkerKind::Node => usize::MAX,
@@ -91,7 +92,7 @@ pub(super) async fn run(mut group: Group, handler: &JobHandler, worker: usize, k
     let mut storing = None;
     let mut being_stored = 0;
     let mut running = None;
-    let mut interval_end = Instant::now();
+    let mut interval_end = clock::now();
 
     loop {
         if running.is_none()
@@ -121,7 +122,7 @@ pub(super) async fn run(mut group: Group, handler: &JobHandler, worker: usize, k
             biased;
             is_done = finish(&mut running) => {
                 if is_idle {
-                    interval_end = Instant::now() + INTERVAL;
+                    interval_end = clock::now() + INTERVAL;
                 }
                 window.note_answer(is_done);
             }
@@ -129,10 +130,10 @@ pub(super) async fn run(mut group: Group, handler: &JobHandler, worker: usize, k
                 being_stored = 0;
                 // After an error, the member has given the jobs back.
                 let jobs = stored.into_iter().flatten();
-                window.waiting.extend(jobs.map(|(job, _)| (job, Instant::now())));
+                window.waiting.extend(jobs.map(|(job, _)| (job, clock::now())));
             }
-            () = sleep_until(interval_end), if !is_idle => {
-                interval_end = Instant::now() + INTERVAL;
+            () = sleep(interval_end.saturating_sub(clock::now())), if !is_idle => {
+                interval_end = clock::now() + INTERVAL;
                 window.end_interval();
             }
             job = group.next_independent() => unstored.push(job.unwrap().unwrap()),
