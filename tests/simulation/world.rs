@@ -26,7 +26,7 @@ const RESTART: Duration = Duration::from_secs(1);
 const CLIENTS_FROM: u8 = 100;
 
 /// A directory for the files of a world. The simulated entropy would give each process the same
-/// name, and the search for a free one draws more entropy, which changes the history.
+/// name, and one that ends could then delete the files of one that begins.
 pub(crate) fn world_directory() -> TempDir {
     let prefix = format!("quorate-simulation-{:010}-", std::process::id());
     TempDir::with_prefix(prefix).unwrap()
