@@ -27,6 +27,7 @@ pub(super) const KNOWN_FAILURES: &[KnownFailure] = &[
     // With three leaders, new jobs pass a due retry for seconds.
     known("ordinary-many", Limit::DueRetry, 6),
     known("ordinary-many-batches", Limit::DueRetry, 4),
+    known("ordinary-many-socket", Limit::DueRetry, 11),
     // The same around two deploys.
     known("ordinary-many-key", Limit::DueRetry, 3),
     known("ordinary-many-take", Limit::DueRetry, 1),
