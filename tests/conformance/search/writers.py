@@ -237,17 +237,24 @@ class Writers:
         field = _field(replace(message, ttl=math.inf))
         fields = "request", TOPIC, REPLIES, _milliseconds(timeout), field
         try:
-            reply = scene.call_beside_members(writer.application, *fields)
+            _, *reply = scene.call_beside_members(writer.application, *fields)
         except Refusal as refusal:
-            if is_served and not scene.topic.is_compacted:
-                text = f"{message.value}: {refusal}"
-                scene.findings.add("no-reply", text, "repeat" * (step.verb == "again"))
+            reply = [str(refusal)]
+            is_answered = False
         else:
-            if reply[1:] != [message.value]:
-                scene.findings.add("wrong-reply", f"{message.value} got {reply}")
+            is_answered = True
+
         scene.audit()
         if message.records:
             message.outcome = Outcome.STORED
+        # In a compacted topic, a request that has expired reaches the service as a tombstone.
+        replies = [[message.value], *[[""]] * scene.topic.is_compacted]
+        if is_answered and reply not in replies:
+            scene.findings.add("wrong-reply", f"{message.value} got {reply}")
+        is_timely = not any(record.clock_error for record in message.records)
+        if is_served and is_timely and not is_answered:
+            repeat = "repeat" * (step.verb == "again")
+            scene.findings.add("no-reply", f"{message.value}: {reply[0]}", repeat)
 
     def _end(self, how: str, messages: list[Message]) -> None:
         """P16: a program that ends with status 0 has lost nothing."""
