@@ -26,6 +26,7 @@ class _Writer:
     partitions: int = 0
     is_fenced: bool = False
     has_spool: bool = False
+    was_refused: bool = False
 
 
 def _milliseconds(seconds: float) -> str:
@@ -78,7 +79,9 @@ class Writers:
         while self._writers:
             _, writer = self._writers.popitem()
             exited = self._scene.end(writer.application, "close")
-            if exited.status != 0 and not writer.is_fenced:
+            # P20: the `flush` of Node also reports a failure that its call has reported.
+            may_fail = writer.is_fenced or (writer.was_refused and self._scene.program.has("node"))
+            if exited.status != 0 and not may_fail:
                 self._scene.findings.add("close-fails", str(exited))
 
     def forget(self) -> None:
@@ -155,6 +158,7 @@ class Writers:
         try:
             reply = scene.call_beside_members(writer.application, command, *fields)
         except Refusal as refusal:
+            writer.was_refused = True
             self._judge(refusal, step, number, holds)
             for message in batch:
                 if refusal.outcome == "not_applied" and not was_stored:
@@ -251,7 +255,9 @@ class Writers:
         replies = [[message.value], *[[""]] * scene.topic.is_compacted]
         if is_answered and reply not in replies:
             scene.findings.add("wrong-reply", f"{message.value} got {reply}")
+        # A wrong time is a finding of its own, unless retention has removed the record meanwhile.
         is_timely = not any(record.clock_error for record in message.records)
+        is_timely &= bool(message.records) or not scene.program.has("short-retention")
         if is_served and is_timely and not is_answered:
             repeat = "repeat" * (step.verb == "again")
             scene.findings.add("no-reply", f"{message.value}: {reply[0]}", repeat)
