@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [lints, tests, clients, simulator]
+        job: [lints, tests, clients, search, simulator]
     uses: ./.github/workflows/job.yml
     with:
       job: ${{ matrix.job }}

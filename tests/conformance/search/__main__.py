@@ -38,10 +38,19 @@ PLAYS_OF_KNOWN_MAX = 16
 SHRUNK_MAX = 2
 
 
+def _program(text: str) -> Program:
+    try:
+        return parse(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(
+            f"{error}\ntests/conformance/search.md has the steps"
+        ) from None
+
+
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog=COMMAND, description=__doc__)
     add = parser.add_argument
-    add("programs", nargs="*", type=parse, metavar="PROGRAM", help="plays only these")
+    add("programs", nargs="*", type=_program, metavar="PROGRAM", help="plays only these")
     add("--seed", type=int, default=CANDIDATES, help="half of the seeds begin here, and half at 0")
     add("--simulated", type=int, default=100, help="how many programs the simulator plays")
     add("--real", type=int, help="how many are real; by default until each pair has occurred")

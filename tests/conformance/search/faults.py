@@ -42,8 +42,6 @@ class Faults:
             case "hibernation":
                 self.revive()
                 scene.stage.hibernate(CLOCK_OFFSET_S)
-            case unknown:
-                raise ValueError(f"`{unknown}` is no fault")
         scene.group.disturb(scene.now + RECOVERY_S)
 
     def revive(self) -> None:

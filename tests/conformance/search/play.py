@@ -136,8 +136,6 @@ class _Play:
             "pause": operator.pause,
             "resume": operator.resume,
         }
-        if step.verb not in if_possible:
-            raise ValueError(f"`{step.verb}` is no step")
         return if_possible[step.verb](step)
 
     def _move(self, how: str) -> None:

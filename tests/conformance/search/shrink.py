@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from search.dimensions import CHOICES, NOT_SIMULATED, conflicts
-from search.program import NO_KEY, Program, Step
+from search.dimensions import CHOICES
+from search.program import Program, Step
 
 # Tries programs in parallel, and returns the first that still fails, if any does.
 FirstFailing = Callable[[list[Program]], Program | None]
@@ -44,24 +44,6 @@ def _plainer_steps(program: Program) -> Iterator[Program]:
             yield replace(program, steps=(*steps[:at], plainer, *steps[at + 1 :]))
 
 
-def _is_possible(program: Program) -> bool:
-    values = program.planned_values()
-    if program.is_simulated and not values.isdisjoint(NOT_SIMULATED):
-        return False
-    for step in (each for each in program.steps if each.verb == "publish"):
-        needs_key = program.has("compacted") or not step.values().isdisjoint(
-            ["atomic", "condition"]
-        )
-        if needs_key and NO_KEY in step.keys:
-            return False
-        # Only messages that are awaited one by one may differ in their keys.
-        if not step.get("how") and step.get("condition") and len(step.keys) > 1:
-            return False
-    if program.is_simulated and any(step.get("who") == "expired" for step in program.steps):
-        return False
-    return not any(conflicts(values))
-
-
 def shrink(program: Program, first_failing: FirstFailing, width: int) -> Program:
     """`width` programs are tried at a time."""
     tried = {str(program)}
@@ -70,7 +52,9 @@ def shrink(program: Program, first_failing: FirstFailing, width: int) -> Program
         for candidates_of in _without_steps, _plainer_deployments, _plainer_steps:
             # Those that have passed are not tried again, so each round begins where the last ended.
             skip = 0
-            while candidates := [it for it in candidates_of(program) if _is_possible(it)][skip:]:
+            while candidates := [it for it in candidates_of(program) if not any(it.mistakes())][
+                skip:
+            ]:
                 batch = [each for each in candidates[:width] if str(each) not in tried]
                 if smaller := first_failing(batch):
                     skip += candidates.index(smaller)
