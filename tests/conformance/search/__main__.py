@@ -36,6 +36,7 @@ ROUNDS_MAX = 8
 # Of a fault that shows in every second play, that many miss it in one of 65,000 runs.
 PLAYS_OF_KNOWN_MAX = 16
 SHRUNK_MAX = 2
+CALLS_SHOWN = 20
 
 
 def _program(text: str) -> Program:
@@ -117,7 +118,10 @@ class Search:
                 self._save(result)
 
     def _save(self, result: Result) -> None:
-        """A real play may not fail again."""
+        """A real play may not fail again, so its last calls are also printed."""
+        if not result.program.is_simulated and not self._arguments.aloud:
+            end = result.trace.index(f"FOUND {self.new_findings(result)[0]}")
+            print("\n".join(f"    {line[:200]}" for line in result.trace[:end][-CALLS_SHOWN:]))
         if directory := self._arguments.traces:
             kind = "simulated" if result.program.is_simulated else "real"
             directory.mkdir(parents=True, exist_ok=True)

@@ -54,6 +54,7 @@ class _Play:
             scene.findings.occurred |= added
             if not self._play(step):
                 scene.findings.occurred -= added
+                scene.trace("  skipped, because it does not apply")
             self._members.serve()
 
         scene.trace("the end")

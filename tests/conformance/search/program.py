@@ -18,6 +18,7 @@ from search.dimensions import (
 _VALUE_OF_VERB = {"subscribe": "subscription", "follow": "subscription", "again": "id"}
 NO_KEY = "-"
 
+_HEAD = "Before its first `;`, a program has words such as `real partitions=2 python key-order`."
 _NUMBER, _WORD, _ANSWER = r"\d+", r"[\w-]+", "(ack|nack|reject|crash|hold|failing)"
 _PLAIN_VERBS = "commit release settle revive follow table redrive pause resume export restore crowd"
 # The options of each verb, with a pattern for their values.
@@ -98,6 +99,8 @@ class Step:
             yield f"The messages of `{self}` need equal keys."
         if self.get("condition") and self.get("how") not in ("", "atomic"):
             yield f"`{self}` can have no condition."
+        if self.get("then") and self.get("how") != "spool":
+            yield f"`then` in `{self}` needs `how=spool`."
 
     def __str__(self) -> str:
         return " ".join([self.verb, *(f"{name}={value}" for name, value in self.options.items())])
@@ -150,6 +153,8 @@ class Program:
             yield "Each `publish` needs a `name` of its own."
         for step in self.steps:
             yield from step.mistakes()
+            if step.verb == "again" and step.get("of") not in names:
+                yield f"`{step}` names no `publish`."
             needs_key = self.has("compacted") or step.values() & {"atomic", "condition"}
             if step.verb == "publish" and needs_key and NO_KEY in step.keys:
                 yield f"`{step}` needs keys."
@@ -177,18 +182,18 @@ def parse(text: str) -> Program:
     for word in words:
         if (dimension := dimension_of(word)) in chosen:
             chosen[dimension] = word
-        elif word != "real":
-            raise ValueError(f"`{word}` is no value of a deployment")
+        elif word != "real" or "simulated" in numbers:
+            raise ValueError(f"`{word}` does not fit. {_HEAD}")
 
     for name, number in numbers.items():
         if name not in ("simulated", "partitions") or not number.isdecimal():
-            raise ValueError(f"`{name}={number}` is neither `simulated=SEED` nor `partitions=N`")
+            raise ValueError(f"`{name}={number}` does not fit. {_HEAD}")
 
     steps = []
     for line in lines:
         verbs, options = _words(line)
         if len(verbs) != 1:
-            raise ValueError(f"the step `{line.strip()}` must have one verb")
+            raise ValueError(f"the step `{line.strip()}` must have one verb. {_HEAD}")
         steps.append(Step(verbs[0], options))
 
     seed, partitions = int(numbers.get("simulated", 0)), int(numbers.get("partitions", 1))
