@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from runner.cluster import IDLE_MAX_S
 from runner.drivers import built, prepare_driver
 from runner.process import DEADLINE_S, Failure, Process
 from runner.scenario import SUITE
@@ -94,6 +95,7 @@ class RealStage(Stage):
         self._began = time.monotonic()
         self._applications: dict[str, _RealApplication] = {}
         self._connections: dict[int, http.client.HTTPSConnection] = {}
+        self._last_request = 0.0
         self._moves = 0
 
         self._clients_clock = self._clock("clients", clock_offset(program, "clients"))
@@ -200,7 +202,7 @@ class RealStage(Stage):
             query = f"&cursor={page['next']}"
 
     def _insist(self, path: str) -> Any:
-        """Repeats a request while a partition has no leader, or a connection is stale."""
+        """Repeats a request while a partition has no leader, or the gateway does not answer."""
         deadline = self.now() + DEADLINE_S
         while True:
             try:
@@ -211,6 +213,9 @@ class RealStage(Stage):
                 time.sleep(0.1)
 
     def request_as(self, token: str, broker: int, path: str, body: object = None) -> Any:
+        if self.now() - self._last_request > IDLE_MAX_S:
+            self._disconnect()
+        self._last_request = self.now()
         if broker not in self._connections:
             address, tls = self._cluster.address(broker, "gateway"), self._equipment.tls
             connection = http.client.HTTPSConnection(address, timeout=2 * DEADLINE_S, context=tls)
@@ -229,11 +234,12 @@ class RealStage(Stage):
             raise Refusal(str(response.status), f"{method} {path}: {answer}")
         return json.loads(answer)
 
-    def disconnect(self) -> None:
+    def _disconnect(self) -> None:
         while self._connections:
             self._connections.popitem()[1].close()
 
     def kill_broker(self, broker: int) -> None:
+        self._disconnect()
         self._cluster.kill(broker)
 
     def start_broker(self, broker: int) -> None:
@@ -249,7 +255,7 @@ class RealStage(Stage):
         self._cluster.await_thaw()
         self._signal_applications(signal.SIGSTOP)
         for broker in self._cluster.running():
-            self._cluster.kill(broker)
+            self.kill_broker(broker)
 
         for clock in self._clients_clock, *self._clocks:
             clock.advance(seconds)
@@ -272,7 +278,7 @@ class RealStage(Stage):
             self._run("backup", "create", saved)
 
         self._cluster.check()
-        self.disconnect()
+        self._disconnect()
         self._cluster.close()
         self._cluster = self._new_cluster()
         if how == "export":
@@ -286,7 +292,7 @@ class RealStage(Stage):
     def close(self) -> None:
         for application in self._applications.values():
             application.kill()
-        self.disconnect()
+        self._disconnect()
         self._cluster.close()
         # The children of a killed application may still write to its spool.
         shutil.rmtree(self._directory, ignore_errors=True)
