@@ -251,8 +251,8 @@ mod tests {
                 ..good.clone()
             },
             PeerHello {
-                feature_level_min: 11,
-                feature_level_max: 12,
+                feature_level_min: 12,
+                feature_level_max: 13,
                 ..good.clone()
             },
             PeerHello {
