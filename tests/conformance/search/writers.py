@@ -63,8 +63,7 @@ class Writers:
     def again(self, step: Step) -> bool:
         """Repeats the messages of an earlier step with their ids, as after an unknown outcome."""
         first, messages = self._published.get(step.get("of"), (step, []))
-        is_known = all(each.id and each.outcome is Outcome.STORED for each in messages)
-        if not messages or not is_known or not all(each.is_remembered for each in messages):
+        if not messages or not all(each.is_duplicate_at(self._scene.now) for each in messages):
             return False
 
         how = first.get("how") if first.get("how") in ("atomic", "request") else ""

@@ -7,6 +7,7 @@ from enum import Enum
 # A client is behind the cluster's clock by at most a round trip (T4), which takes this long on a
 # busy machine.
 SKEW_S = 1.5
+DEDUP_WINDOW_S = 3600
 
 Place = tuple[int, int]
 
@@ -43,6 +44,12 @@ class Message:
     rejections: int = 0
     # A restored topic knows only the ids of the records that it has (Y3).
     is_remembered: bool = True
+
+    def is_duplicate_at(self, now: float) -> bool:
+        """Whether a repeat with its id must be recognised (P8)."""
+        is_known = bool(self.id) and self.outcome is Outcome.STORED and self.is_remembered
+        # The repeat itself may take minutes.
+        return is_known and now < self.sent + DEDUP_WINDOW_S - 300
 
 
 @dataclass(frozen=True)
