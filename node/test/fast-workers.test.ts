@@ -66,6 +66,25 @@ test('slow record leaves the other slots to the other partitions', async () => {
   assert.deepEqual(done, numbers(2).map((partition) => numbers(JOBS / 2).map((at) => 2 * at + partition)));
 });
 
+// A known failure: if the topics have different leaders, the later one gets up to half of the jobs.
+test('fast worker prefers its first topic', { expectFailure: /too many of the later topic/ }, async () => {
+  for (const order of ['none', 'partition'] as const) {
+    const [urgent, bulk] = [`urgent-${order}`, `bulk-${order}`];
+    await fill(urgent);
+    await fill(bulk);
+    const handled = { urgent: 0, bulk: 0 };
+    const stop = new AbortController();
+
+    await connect().run(urgent, [urgent, bulk], (job) => {
+      handled[job.topic === urgent ? 'urgent' : 'bulk'] += 1;
+      if (handled.urgent === JOBS / 4) stop.abort();
+    }, { settings: { order, priority: true }, signal: stop.signal });
+
+    // The manual promises about one in sixteen.
+    assert.ok(handled.bulk < handled.urgent / 8, `too many of the later topic: ${JSON.stringify(handled)}`);
+  }
+});
+
 for (const parallel of [1, 4]) {
   test(`failed record holds back the records that were sent ahead: ${parallel} at a time`, async () => {
     const topic = `held-${parallel}`;
