@@ -8,6 +8,8 @@ from search.scene import GROUP, LETTERS, TOPIC, Scene
 from search.stage import Refusal
 
 PARTITIONS_MAX = 24
+# A new leader waits for the session of a member that has ended (F2), and changes no job meanwhile.
+NOT_READY = "QRT-0202"
 
 
 class Operator:
@@ -129,7 +131,8 @@ class Operator:
         may_fail = not group.is_quiet(scene.now) or job.is_reopened or job.was_acked_behind_failure
         try:
             scene.operate(step.verb, GROUP, TOPIC, *map(str, job.record.seen.place))
-        except Refusal:
+        except Refusal as refusal:
+            may_fail |= refusal.code == NOT_READY
             if not may_fail and not scene.topic.may_be_skipped(job.record, scene.now):
                 raise
             return None

@@ -4,6 +4,7 @@ import argparse
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import ssl
@@ -170,7 +171,8 @@ class RealStage(Stage):
             check=False,
         )
         if done.returncode != 0:
-            raise Refusal(f"status-{done.returncode}", f"{command[1:]}: {done.stderr.strip()}")
+            code = re.search(r"QRT-\w{4}", done.stderr)
+            raise Refusal(code[0] if code else "-", f"{command[1:]}: {done.stderr.strip()}")
         return done.stdout
 
     def operate(self, verb: str, *arguments: str) -> list[str]:
