@@ -71,6 +71,7 @@ class Group:
         self._last_left = -math.inf
         # Who had the last record, if nothing has disturbed the group since.
         self._owner: Member | None = None
+        self._crashes = 0
 
     def jobs(self) -> list[Job]:
         return [self.job(record) for record in self._topic.records.values()]
@@ -96,6 +97,7 @@ class Group:
         self._remove(member, now)
 
     def crash(self, member: Member, now: float) -> None:
+        self._crashes += 1
         for job, answer in member.unconfirmed.items():
             # G9: with manual commits, an ack counts only after a commit.
             job.must_come |= answer == "ack" and self._is_manual and not member.is_stirred
@@ -279,6 +281,10 @@ class Group:
         return job.delivery is not None or (job.may_come and (is_failing or is_delayed))
 
     def _blocks(self, blocker: Job, job: Job) -> bool:
+        # G6: after two crashes, a program gets a suspect record only while it holds no other.
+        if blocker.delivery and self._crashes >= 2:
+            return True
+
         is_in_line = blocker.delivery is None and not job.is_reopened and not job.record.is_copy
         if is_in_line and job.record.precedes(blocker.record):
             return False
