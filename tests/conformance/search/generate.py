@@ -136,7 +136,8 @@ class _Author:
 
         if has("id", 0.3):
             options["id"] = "yes"
-        if has("delay", 0.15):
+        takes_delay = options["how"] != "request" or "python" not in self._values
+        if has("delay", 0.15) and takes_delay:
             # A delay beyond the retention is refused, and a requester waits for its reply.
             is_short = "short-retention" in self._values or options["how"] == "request"
             options["delay"] = draw.choice(["near"] if is_short else ["near", "far"])

@@ -155,6 +155,8 @@ class Program:
             yield from step.mistakes()
             if step.verb == "again" and step.get("of") not in names:
                 yield f"`{step}` names no `publish`."
+            if self.has("python") and step.values() >= {"request", "delay"}:
+                yield "A request of Python has no delay."
             needs_key = self.has("compacted") or step.values() & {"atomic", "condition"}
             if step.verb == "publish" and needs_key and NO_KEY in step.keys:
                 yield f"`{step}` needs keys."
