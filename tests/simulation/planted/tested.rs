@@ -115,7 +115,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         },
     },
     TestedBug {
-        test: "records_of_a_key_are_handled_in_order",
+        test: "answer_out_of_key_order_waits_when_its_member_closes",
         bug: Planted {
             name: "receipt-out-of-turn",
             file: "broker/src/consumer_groups/queue/answers.rs",

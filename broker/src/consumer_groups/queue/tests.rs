@@ -586,6 +586,23 @@ fn failure(((_, offset), is_parked): &(Place, bool)) -> FailedRecord {
     }
 }
 
+/// Only one in hundreds of random histories has an answer that arrives out of key order.
+#[test]
+fn answer_out_of_key_order_waits_when_its_member_closes() {
+    use ModelStep::{Close, Start, Wait};
+    let steps = vec![Wait(10), Wait(7), Start(0), Start(3), Wait(4), Close(3)];
+    let seed = 9_459_162_644_861_603_555;
+
+    assert_newest_is_last(&World::run(GroupOrder::Key, steps, seed));
+}
+
+fn assert_newest_is_last(world: &World) {
+    for ((_, key), last) in &world.effects {
+        let mut offsets = (0..RECORDS).rev().map(Offset::new);
+        assert_eq!(Some(*last), offsets.find(|at| key_of(*at) == *key));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 50,
@@ -606,10 +623,6 @@ proptest! {
         events in proptest::collection::vec(event(), 1..40),
         seed in any::<u64>(),
     ) {
-        let world = World::run(GroupOrder::Key, events, seed);
-        for ((_, key), last) in &world.effects {
-            let newest = (0..RECORDS).rev().map(Offset::new).find(|at| key_of(*at) == *key);
-            prop_assert_eq!(Some(*last), newest);
-        }
+        assert_newest_is_last(&World::run(GroupOrder::Key, events, seed));
     }
 }
