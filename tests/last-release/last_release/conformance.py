@@ -66,7 +66,11 @@ def _play(release: Version, clients: Version, brokers: Version, work: Path) -> N
     selection = Selection(f"{clients.name}-clients", filters)
     names = CLIENTS + GATEWAY_CLIENTS if clients is release else CLIENTS
 
-    command = [suite / "run", *(filters[name] for name in selection.required), "--verbose"]
+    # The suite reads only the end of an error, which the long paths of the release would fill.
+    command: list[str | Path] = ["env", "NODE_OPTIONS=--stack-trace-limit=1", suite / "run"]
+    command += [*(filters[name] for name in selection.required), "--verbose"]
+    # The suite cannot backdate certificates through a script, so Node would refuse them if behind.
+    command += ["--clock=ahead"]
     command += ["--broker", _write_command(clients, brokers, work), "--library", clients.library]
     printed = run_shown([*command, *(f"--client={name}" for name in names)], hidden="ok ")
 
