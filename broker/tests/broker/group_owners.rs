@@ -2,6 +2,7 @@
 
 use quorate::{Client, Error, Group, Start};
 use quorate_broker::InitMode;
+use quorate_protocol::GroupOwner;
 use quorate_tests::RunningBroker;
 
 use crate::access::assert_denied;
@@ -207,6 +208,23 @@ async fn one_of_two_applications_that_start_together_gets_the_group() {
         assert_denied(&refusal, "it belongs to client/");
         member.close().await;
     }
+}
+
+/// `tests/cluster/releases.rs` checks that the stored groups of older releases have this owner.
+#[quorate_tests::test]
+async fn group_from_before_the_upgrade_stays_shared() {
+    let mut shop = Shop::start(Site::of(1), 1).await;
+    let billing = shop.client("billing").await;
+    join(&billing, "orders").await.unwrap().close().await;
+
+    let copies = shop.admin.copies();
+    let sharing = copies.restore_group_owner(GROUP, &GroupOwner::Shared);
+    sharing.await.unwrap();
+    shop.restart().await;
+
+    let page = shop.client("web/ann").await;
+    join(&page, "orders").await.unwrap().close().await;
+    assert_changes_all(&shop.client("third").await).await;
 }
 
 #[quorate_tests::test]
